@@ -46,7 +46,6 @@ struct Case {
     /// The commit interval of Kafka Streams, or `None` for Millstream with `commit_when_idle`.
     commit_ms: Option<u64>,
     seconds: u64,
-    runs: u16,
 }
 
 impl Case {
@@ -128,13 +127,13 @@ impl Runner<'_, '_> {
         // A moderate rate gives the most commits, and does not overload cold brokers.
         for engine in engines.iter().filter(|_| seconds > 0) {
             print!("warm-up: ");
-            self.measure(Case {
+            let case = Case {
                 row: Row::One,
                 rate: 500,
                 commit_ms: (*engine == Engine::KafkaStreams).then_some(5),
                 seconds,
-                runs: 1,
-            })?;
+            };
+            self.measure_in_turns(&[case], 1)?;
         }
         Ok(())
     }
@@ -143,38 +142,54 @@ impl Runner<'_, '_> {
         let (options, mut lines) = (self.options, Vec::new());
         let mut intervals = options.commit_ms.clone();
         for &row in &options.rows {
-            let case = |commit_ms| Case {
+            let has_java = options.engines.contains(&Engine::KafkaStreams) && !row.is_ordered();
+            let java = intervals.iter().copied().filter(|_| has_java).map(Some);
+            let ours = options.engines.contains(&Engine::Millstream).then_some(None);
+            let cases = Vec::from_iter(java.chain(ours).map(|commit_ms| Case {
                 row,
                 rate,
                 commit_ms,
                 seconds: options.seconds,
-                runs: options.runs,
-            };
-            if options.engines.contains(&Engine::KafkaStreams) && !row.is_ordered() {
-                let all = intervals.iter().map(|ms| self.measure(case(Some(*ms))));
-                let all = all.collect::<Result<Vec<_>, _>>()?;
-                let cost = |measured: &CaseResult| measured.ms[0] * measured.ms[1];
-                if let Some(best) = all.into_iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
-                    intervals = best.case.commit_ms.into_iter().collect();
-                    lines.push(best.line);
-                }
+            }));
+            let results = self.measure_in_turns(&cases, options.runs)?.into_iter();
+            let (java, ours): (Vec<_>, Vec<_>) = results.partition(|result| result.case.commit_ms.is_some());
+            let cost = |result: &CaseResult| result.ms[0] * result.ms[1];
+            if let Some(best) = java.into_iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
+                intervals = best.case.commit_ms.into_iter().collect();
+                lines.push(best.line);
             }
-            if options.engines.contains(&Engine::Millstream) {
-                lines.push(self.measure(case(None))?.line);
-            }
+            lines.extend(ours.into_iter().map(|result| result.line));
         }
         Ok(lines)
     }
 
-    fn measure(&mut self, case: Case) -> Result<CaseResult, BoxError> {
-        let (engine, topology, mut common) = (case.engine(), case.row.topology(), self.common.clone());
+    /// Runs the cases in turns, so that a slow period of the machine affects them alike.
+    fn measure_in_turns(&mut self, cases: &[Case], runs: u16) -> Result<Vec<CaseResult>, BoxError> {
+        let mut measured = Vec::from_iter(cases.iter().map(|case| (*case, Vec::new(), Vec::new())));
+        for _ in 0..runs {
+            for (case, samples, brokers) in &mut measured {
+                let (sample, usage) = self.measure(*case)?;
+                samples.push(sample);
+                brokers.push(usage);
+            }
+        }
+        let summarize = |(case, samples, brokers): (_, Vec<_>, _)| self.summarize(case, &samples, brokers);
+        Ok(measured.into_iter().map(summarize).collect())
+    }
+
+    fn measure(&mut self, case: Case) -> Result<(Sample, [f64; 2]), BoxError> {
+        let mut common = self.common.clone();
         common.commit_ms = case.commit_ms.unwrap_or(common.commit_ms);
         common.commit_when_idle = case.commit_ms.is_none();
         // A record cache would merge requests.
         common.cache_mib = 0;
         let load = Load::new(case.rate, case.row.repartitions() + 1, LEAD_IN, case.seconds);
-        let runs = (0..case.runs).map(|_| measure(self.harness, &common, engine, topology, &load));
-        let (samples, brokers): (Vec<_>, Vec<_>) = runs.collect::<Result<_, _>>()?;
+        measure(self.harness, &common, case.engine(), case.row.topology(), &load)
+    }
+
+    /// Prints and returns the medians of the runs of a case.
+    fn summarize(&self, case: Case, samples: &[Sample], brokers: Vec<[f64; 2]>) -> CaseResult {
+        let (engine, topology) = (case.engine(), case.row.topology());
         let ms @ [p50, p99, max] = [0, 1, 2].map(|at| median(samples.iter().map(|sample| sample.latency_ms[at])));
         let engines = Vec::from_iter(samples.iter().map(|sample| [sample.cpu_s, sample.jit_s]));
         let [engine_cores, broker_cores] = [engines, brokers].map(|runs| {
@@ -188,7 +203,7 @@ impl Runner<'_, '_> {
              {broker_cores} |"
         );
         println!("{line} {}", samples.last().map_or("", |sample| &sample.note));
-        Ok(CaseResult { case, ms, line })
+        CaseResult { case, ms, line }
     }
 }
 
