@@ -11,7 +11,8 @@ use millstream::http::HttpService;
 use millstream::prelude::*;
 use millstream::queries::{Local, Remote};
 use millstream::{Error, ErrorKind};
-use millstream_bench::BoxError;
+use millstream_bench::{BoxError, median};
+use tokio::sync::oneshot;
 
 #[derive(Parser)]
 #[command(about = "Reads the state of two instances while they process")]
@@ -19,12 +20,15 @@ struct Arguments {
     /// The number of keys in the table.
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// The number of records in each of the two rounds.
+    /// The number of records in each of the two rounds of a run.
     #[arg(long, default_value_t = 4_000_000)]
     records: u64,
     /// Queries per second in the second round, half of them to the other instance.
     #[arg(long, alias = "questions", default_value_t = 1_000)]
     query_rate: u32,
+    /// The number of runs. The report has their medians.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    runs: u16,
 }
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -43,17 +47,24 @@ impl Latencies {
         self.0.push(since.elapsed());
     }
 
-    fn print(&mut self, what: &str) {
+    /// Returns the median and the 99th percentile, in microseconds.
+    fn percentiles(mut self) -> Result<[f64; 2], BoxError> {
         self.0.sort_unstable();
-        let at = |part: f64| {
-            self.0
-                .get((self.0.len() as f64 * part) as usize)
-                .copied()
-                .unwrap_or_default()
-        };
-        let (p50, p99) = (at(0.5), at(0.99));
-        println!("{what:24} p50 {p50:>9.1?}  p99 {p99:>9.1?}  reads {}", self.0.len());
+        let last = self
+            .0
+            .len()
+            .checked_sub(1)
+            .ok_or("no query was measured; raise --keys and --records")?;
+        Ok([50, 99].map(|percent| self.0[last * percent / 100].as_secs_f64() * 1e6))
     }
+}
+
+/// The results of one run.
+struct Run {
+    /// The percentiles of local queries, of remote queries, and of queries during processing.
+    latencies: [[f64; 2]; 3],
+    /// The throughput with queries, divided by that without.
+    throughput_ratio: f64,
 }
 
 fn topology() -> Result<(Topology, Queryable<String, i64>), BoxError> {
@@ -90,18 +101,23 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
     Ok(arguments.records as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Sends five seconds' worth of queries at a constant rate.
-async fn send_queries(remote: Remote<String, i64>, keys: u64, per_second: u32) -> Result<Latencies, Error> {
+/// Sends queries at a constant rate, until the sender of `stop` is dropped.
+async fn send_queries(
+    remote: Remote<String, i64>,
+    keys: u64,
+    per_second: u32,
+    mut stop: oneshot::Receiver<()>,
+) -> Result<Latencies, Error> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / per_second.max(1));
     let mut times = Latencies::default();
     for n in 0.. {
-        pace.tick().await;
+        tokio::select! {
+            _ = &mut stop => break,
+            _ = pace.tick() => {}
+        }
         let start = Instant::now();
         remote.get(&key(n % keys)).await?;
         times.add(start);
-        if times.0.len() >= per_second as usize * 5 {
-            break;
-        }
     }
     Ok(times)
 }
@@ -119,6 +135,35 @@ fn read_local(local: &Local<String, i64>, keys: u64) -> Result<(Latencies, Vec<S
     Ok((times, elsewhere))
 }
 
+async fn measure(
+    app: &KafkaStreams,
+    counts: &Queryable<String, i64>,
+    cluster: &MemoryCluster,
+    arguments: &Arguments,
+) -> Result<Run, BoxError> {
+    let (here, elsewhere) = read_local(&app.local(counts)?, arguments.keys)?;
+    let (remote, mut there) = (app.remote(counts)?, Latencies::default());
+    for key in elsewhere.iter().take(5_000) {
+        let start = Instant::now();
+        remote.get(key).await?;
+        there.add(start);
+    }
+
+    let alone = round(app, cluster, arguments).await?;
+    let (running, stop) = oneshot::channel();
+    let querying = tokio::spawn(send_queries(remote, arguments.keys, arguments.query_rate, stop));
+    let with_queries = round(app, cluster, arguments).await?;
+    drop(running);
+    Ok(Run {
+        latencies: [
+            here.percentiles()?,
+            there.percentiles()?,
+            querying.await??.percentiles()?,
+        ],
+        throughput_ratio: with_queries / alone,
+    })
+}
+
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let arguments = Arguments::parse();
@@ -134,25 +179,20 @@ async fn main() -> Result<(), BoxError> {
     let other = instance(&cluster, &topology, folders[1].path()).await?;
     let _warm = round(&app, &cluster, &arguments).await?;
 
-    let (mut here, elsewhere) = read_local(&app.local(&counts)?, arguments.keys)?;
-    here.print("in this process");
-    let (remote, mut there) = (app.remote(&counts)?, Latencies::default());
-    for key in elsewhere.iter().take(5_000) {
-        let start = Instant::now();
-        remote.get(key).await?;
-        there.add(start);
+    let mut runs = Vec::new();
+    for _ in 0..arguments.runs {
+        runs.push(measure(&app, &counts, &cluster, &arguments).await?);
     }
-    there.print("at the other instance");
-
-    let alone = round(&app, &cluster, &arguments).await?;
-    let querying = tokio::spawn(send_queries(remote, arguments.keys, arguments.query_rate));
-    let with_queries = round(&app, &cluster, &arguments).await?;
-    querying.await??.print("while both process");
+    println!("| Query | p50, µs | p99, µs |\n|---|---|---|");
+    for (row, name) in ["local", "remote", "during processing"].into_iter().enumerate() {
+        let [p50, p99] = [0, 1].map(|column| median(runs.iter().map(|run| run.latencies[row][column])));
+        println!("| {name} | {p50:.1} | {p99:.1} |");
+    }
+    let ratio = median(runs.iter().map(|run| run.throughput_ratio));
     println!(
-        "records a second: {alone:.0} alone, {with_queries:.0} with {} queries a second",
+        "\nWith {} queries a second, processing has {ratio:.2} times its throughput without them.",
         arguments.query_rate
     );
-    println!("ratio {:.2}", with_queries / alone);
     for app in [app, other] {
         app.close(CloseOptions::default()).await?;
     }
