@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{PARTITIONS, RawWriter, records_in, start_app};
+use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, records_in, start_app};
 use millstream::{
     CloseOptions, KafkaStreams, ProcessingGuarantee,
     cluster::{Isolation, memory::MemoryCluster},
@@ -61,6 +61,22 @@ async fn backlog_of_slow_records_is_committed_incrementally() {
     app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     assert_eq!(done, 3_000, "results are missing: {metrics:?}");
     assert_eq!(metrics.aborts, 0, "{metrics:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn until_caught_up_does_not_interrupt_a_backlog_with_commits() {
+    let cluster = cluster(1, 400);
+    let dir = tempfile::tempdir().unwrap();
+    let app = KafkaStreams::builder("slow")
+        .commit_interval(Duration::from_secs(3_600))
+        .state_dir(dir.path());
+    let app = start_app(app, &cluster, slow_topology(Duration::from_millis(5))).await;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(committed(&cluster), [400]);
+    // A request from before the first fetch causes a commit too.
+    let commits = app.metrics().commits;
+    assert!(commits <= 3, "{commits} commits");
+    close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

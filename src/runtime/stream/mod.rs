@@ -181,6 +181,10 @@ impl StreamThread {
             self.committer.commit_by(deadline);
         }
         self.report(now);
+        // `until_caught_up` asks many times a second. On a backlog, those commits would delay what it is waiting for.
+        if work.records == 0 || self.executor.is_paused(now) {
+            self.committer.accept_commit_requests(&mut self.tasks);
+        }
         if self.committer.is_due(&mut self.tasks, now, commits_early) {
             self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
@@ -295,6 +299,7 @@ impl StreamThread {
     /// remains in the group closes its tasks itself.
     fn step_shutdown(&mut self, now: Now) -> Result<Next> {
         let remains_in_group = self.cx.stop.remains_in_group();
+        self.committer.accept_commit_requests(&mut self.tasks);
         if (remains_in_group || self.committer.is_due(&mut self.tasks, now, false)) && self.tasks.anything_to_commit() {
             self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);

@@ -153,6 +153,13 @@ impl Committer {
         self.longest_step = self.longest_step.max(duration);
     }
 
+    /// Requests a commit if a caller such as `until_caught_up` has asked for one since the last commit began.
+    pub(super) fn accept_commit_requests(&self, tasks: &mut TaskManager) {
+        if self.served_commit_requests != self.cx.stop.commit_request_count() {
+            tasks.request_commit();
+        }
+    }
+
     /// Returns whether to commit now. `commits_early` is true if `commit_when_idle` calls for a commit.
     pub(super) fn is_due(&self, tasks: &mut TaskManager, now: Now, commits_early: bool) -> bool {
         let mut has_uncommitted_work = self.output.in_transaction();
@@ -167,9 +174,6 @@ impl Committer {
         if has_uncommitted_work && bytes > self.cx.config.uncommitted_limit() {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
-        }
-        if self.served_commit_requests != self.cx.stop.commit_request_count() {
-            tasks.request_commit();
         }
         has_uncommitted_work && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
