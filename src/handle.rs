@@ -81,6 +81,18 @@ fn not_started() -> Error {
     Error::new(ErrorKind::Retry, what).advised("retry after `start` has returned")
 }
 
+fn not_caught_up(lag: u64, timeout: Duration) -> Error {
+    if lag == 0 {
+        let what = format!(
+            "the clock has not reached the newest record after {timeout:?}; it waits EventTime::max_delay for an idle partition"
+        );
+        return Error::new(ErrorKind::Timeout, what);
+    }
+    let what = format!("{lag} records are not processed after {timeout:?}");
+    Error::new(ErrorKind::Timeout, what)
+        .advised("allow more time; if input keeps arriving, the lag may never be zero, so use until_ready for start-up")
+}
+
 impl StreamsHandle {
     pub(crate) fn set(&self, running: Running) {
         // One builder starts one instance.
@@ -189,7 +201,10 @@ impl StreamsHandle {
 
     /// Waits until the whole application has processed and committed all input, for example after a backfill or in a
     /// test. This includes the messages now waiting in external sources, and the delivery of the results to external
-    /// sinks. Instances in this process commit early to shorten the wait. Requires a tokio runtime with time enabled.
+    /// sinks. This instance commits as soon as it runs out of input. Requires a tokio runtime with time enabled.
+    ///
+    /// The lag may never be zero while input keeps arriving. To wait for the start-up of a service, use
+    /// [`KafkaStreams::until_ready`](crate::KafkaStreams::until_ready).
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout` with the remaining lag.
@@ -219,14 +234,7 @@ impl StreamsHandle {
                 return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
             }
             if start.elapsed() > timeout {
-                let message = match left {
-                    0 => format!(
-                        "the clock has not reached the newest record after {timeout:?}; it waits EventTime::max_delay for an \
-                         idle partition"
-                    ),
-                    _ => format!("{left} records are not processed after {timeout:?}"),
-                };
-                return Err(Error::new(ErrorKind::Timeout, message));
+                return Err(not_caught_up(left, timeout));
             }
             self.running()?.controls.request_commit();
             tokio::time::sleep(LAG_CHECK_INTERVAL).await;
@@ -296,14 +304,25 @@ impl StreamsHandle {
     }
 
     pub(crate) async fn until_running(&self, timeout: Duration) -> Result<()> {
+        self.wait_for(|| self.state() == State::Running, timeout).await
+    }
+
+    pub(crate) async fn until_ready(&self, timeout: Duration) -> Result<()> {
+        self.wait_for(|| self.is_ready(), timeout).await
+    }
+
+    /// Waits until `is_reached` or until the instance has stopped. Returns the error that stopped it.
+    async fn wait_for(&self, is_reached: impl Fn() -> bool, timeout: Duration) -> Result<()> {
         let state = &self.running()?.state;
-        let done = |s: &StateMachine| matches!(s.state(), State::Running | State::PendingError) || s.state().is_final();
+        let done = |s: &StateMachine| is_reached() || s.state() == State::PendingError || s.state().is_final();
         let waited = tokio::time::timeout(timeout, state.wait_until(done)).await;
-        match (waited, state.error()) {
-            (_, Some(error)) => Err(error),
-            (Ok(()), None) => Ok(()),
-            (Err(_), None) => Err(Error::new(ErrorKind::Timeout, format!("not running after {timeout:?}"))),
-        }
+        let what = match (waited, state.error()) {
+            (_, Some(error)) => return Err(error),
+            (Ok(()), None) => return Ok(()),
+            _ if state.state() == State::Running && state.awaits_history() => "the history is not processed",
+            _ => "not running",
+        };
+        Err(Error::new(ErrorKind::Timeout, format!("{what} after {timeout:?}")))
     }
 
     /// Pauses processing in this instance. It commits its work and keeps its tasks and group membership.

@@ -233,6 +233,7 @@ impl StateMachine {
 
     pub(crate) fn set_awaits_history(&self, awaits: bool) {
         self.lock().awaits_history = awaits;
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn awaits_history(&self) -> bool {

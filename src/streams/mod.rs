@@ -154,6 +154,15 @@ impl KafkaStreams {
         self.handle.until_running(timeout).await
     }
 
+    /// Waits until the instance [is ready](StreamsHandle::is_ready): every thread is processing, and the application
+    /// has processed the [history](KafkaStreamsBuilder::history) of a warm start. Live input does not prolong the wait.
+    ///
+    /// # Errors
+    /// The error that stopped the application, or `Timeout`.
+    pub async fn until_ready(&self, timeout: Duration) -> Result<()> {
+        self.handle.until_ready(timeout).await
+    }
+
     /// Returns the whole application's consumer lag: the records in input and repartition topics that are not yet
     /// committed. This includes processed records that await a commit (see [`StreamsConfig::commit_interval`]).
     ///
@@ -164,7 +173,10 @@ impl KafkaStreams {
     }
 
     /// Waits until the whole application has processed and committed all input, so that the results are readable.
-    /// Instances in this process commit early. Requires a tokio runtime with time enabled.
+    /// This instance commits as soon as it runs out of input. Requires a tokio runtime with time enabled.
+    ///
+    /// The lag may never be zero while input keeps arriving. To wait for the start-up of a service, use
+    /// [`until_ready`](Self::until_ready).
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout` with the remaining lag.

@@ -80,14 +80,52 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
     assert!(app.lag().await.unwrap() > 100);
     let early = app.until_caught_up(millis(50)).await.unwrap_err();
     assert_eq!(early.kind(), ErrorKind::Timeout);
+    let early = app.until_ready(millis(50)).await.unwrap_err();
+    assert_error(&early, ErrorKind::Timeout, "the history is not processed");
 
     let text = "the warm start is not complete";
     env.assert_fails(env.app("b"), counting(None), ErrorKind::TopologyChanged, text)
         .await;
     is_open.store(true, SeqCst);
-    until("the instance is ready", || app.handle().is_ready()).await;
+    app.until_ready(TIMEOUT).await.unwrap();
+    assert!(app.handle().is_ready());
     env.assert_counted(-1_000..0);
     close(app).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instance_becomes_ready_although_live_input_keeps_its_lag_above_zero() {
+    let env = TestEnv::new();
+    env.write("payments", env.payments(0..1));
+    for _start in 0..2 {
+        // Each live payment causes another, so the topic always has an uncommitted one.
+        let (cluster, cut_over) = (env.cluster.clone(), env.cut_over);
+        let topology = counting_with(Some(cut_over), move |n| {
+            if n >= 0 {
+                std::thread::sleep(millis(5));
+                write_timed(&cluster, "payments", [("live", n + 1, cut_over + n + 1)]);
+            }
+        });
+        let app = env.app("a").history("payments", rows(env.payments(-500..0)));
+        let app = start_app(app, &env.cluster, topology).await;
+        app.until_ready(TIMEOUT).await.unwrap();
+        let counts = env.read("counts");
+        let of_history = counts.iter().filter(|(card, _)| *card != "live");
+        assert_eq!(of_history.map(|(_, counts)| counts.len()).sum::<usize>(), 501);
+        let error = app.until_caught_up(millis(300)).await.unwrap_err();
+        assert_error(&error, ErrorKind::Timeout, "until_ready");
+        close(app).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn until_ready_returns_the_error_that_stops_a_warm_start() {
+    let env = TestEnv::new();
+    let topology = counting_with(Some(env.cut_over), |n| assert_ne!(n, -5, "a bad payment"));
+    let app = env.app("a").history("payments", rows(env.payments(-10..0)));
+    let app = start_app(app, &env.cluster, topology).await;
+    let error = app.until_ready(TIMEOUT).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Processing, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,7 +35,8 @@ fn topology(payments: Consumed<String, Payment>, limit: i64) -> Result<Topology,
 }
 
 fn history(file: &Path) -> FileInput<Payment> {
-    FileInput::<Payment>::open(file).key_column("card").time_column("time")
+    let rows = FileInput::<Payment>::open(file).key_column("card");
+    rows.time_column("time").sort()
 }
 
 fn back_test(payments: &Path, decisions: &Path) -> Result<(), BoxError> {
@@ -56,7 +57,7 @@ async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64, limit: i64
         .history("payments", history(&data.join("payments.csv")))
         .start_on(cluster, topology)
         .await?;
-    app.until_caught_up(minutes(10)).await?;
+    app.until_ready(minutes(10)).await?;
     Ok(app)
 }
 
@@ -66,7 +67,7 @@ async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a
     let data = folder.path();
     let cut_over_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 3_600_000;
     let [first, second, third] = [20, 10, 9].map(|days| cut_over_ms - days * 86_400_000);
-    let rows = format!("card,time,cents\nann,{first},60000\nann,{second},30000\nbob,{third},250000\n");
+    let rows = format!("card,time,cents\nann,{second},30000\nbob,{third},250000\nann,{first},60000\n");
     std::fs::write(data.join("payments.csv"), rows)?;
 
     back_test(&data.join("payments.csv"), &data.join("decisions.csv"))?;
