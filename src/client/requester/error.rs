@@ -32,7 +32,11 @@ impl fmt::Display for RequestError {
             Self::Unknown(why) => write!(f, "the outcome of the request is unknown: {why}"),
             Self::Rejected(why) => write!(f, "the request was rejected: {why}"),
             Self::NoResult(why) => write!(f, "the request has no result: {why}"),
-            Self::UnreadableReply(why) => write!(f, "the reply cannot be deserialized: {why}"),
+            Self::UnreadableReply(why) => write!(
+                f,
+                "the reply cannot be deserialized: {why}; use the application's serde, and give new fields a default, because a \
+                 retry gets the stored reply of an earlier version"
+            ),
         }
     }
 }

@@ -227,7 +227,8 @@ impl AttemptGuard<'_> {
             let cause = cause.unwrap_or("check the brokers and the network");
             return RequestError::NotSent(format!("the producer has not accepted it within {timeout:?}; {cause}"));
         }
-        let cause = cause.unwrap_or("check that the application is running and allows this reply topic");
+        let cause =
+            cause.unwrap_or("check that the application is running, has no backlog and allows this reply topic");
         RequestError::Unknown(format!("no reply within {timeout:?}; {cause}"))
     }
 }

@@ -143,7 +143,7 @@ impl Review {
                 Vec::from_iter(self.rejections.iter().map(|(_, why)| why.as_str())).join("; ")
             );
             let error = Error::new(ErrorKind::TopologyChanged, message).advised(
-                "apply the remedy, or accept the loss with topology_changes(TopologyChanges::Always) for one deployment",
+                "apply the remedy, or accept the consequence with topology_changes(TopologyChanges::Always) for one deployment",
             );
             return Err(Failure::Fatal(
                 match self.old.repartition_topics.contains(name) || self.new.history.contains_key(name) {

@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 4 << 20;
 const SKIPPED_PER_STEP: usize = 10_000;
 const VERSION: u64 = 1;
 
-const RELOAD_ADVICE: &str = "restore the files, or load the history again after `millstream reset`";
+const RELOAD_ADVICE: &str = "load the history again after `millstream reset`, or undo the change";
 
 /// How much of a history is in its topic. Stored as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,8 +125,8 @@ impl Batches {
                     return Ok(true);
                 }
                 let message = format!(
-                    "its first {} rows differ from those that have been loaded: the input has changed, or its serde does not \
-                     always write the same bytes",
+                    "its first {} rows differ from those that have been loaded: the input has changed, `sort()` has changed \
+                     their order, or the serde does not always write the same bytes",
                     position.rows
                 );
                 return Err(Error::new(ErrorKind::Configuration, message).advised(RELOAD_ADVICE));

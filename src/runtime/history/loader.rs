@@ -200,7 +200,7 @@ impl Loader {
         if now.elapsed < since + lease {
             if self.is_log_due(now) {
                 let (topic, rows) = (&*self.source, stored.map_or(0, |position| position.rows));
-                tracing::info!(topic, rows, "waiting for another instance to load the history");
+                tracing::info!(topic, rows, "waiting in case another instance is loading the history");
             }
             return Err(Failure::Unfinished(BACKOFF));
         }
