@@ -11,7 +11,7 @@ use millstream::http::HttpService;
 use millstream::prelude::*;
 use millstream::queries::{Local, Remote};
 use millstream::{Error, ErrorKind};
-use millstream_bench::{BoxError, median};
+use millstream_bench::{BoxError, median, percentiles};
 use tokio::sync::oneshot;
 
 #[derive(Parser)]
@@ -48,14 +48,9 @@ impl Latencies {
     }
 
     /// Returns the median and the 99th percentile, in microseconds.
-    fn percentiles(mut self) -> Result<[f64; 2], BoxError> {
-        self.0.sort_unstable();
-        let last = self
-            .0
-            .len()
-            .checked_sub(1)
-            .ok_or("no query was measured; raise --keys and --records")?;
-        Ok([50, 99].map(|percent| self.0[last * percent / 100].as_secs_f64() * 1e6))
+    fn percentiles(self) -> Result<[f64; 2], BoxError> {
+        let seconds = percentiles(self.0, [50, 99]).ok_or("no query was measured; raise --keys and --records")?;
+        Ok(seconds.map(|seconds| seconds * 1e6))
     }
 }
 

@@ -58,7 +58,7 @@ impl Load {
     }
 }
 
-/// Returns the sorted latencies of the measured period. Fails unless every reply is the model's.
+/// Returns the latencies of the measured period. Fails unless every reply is the model's.
 pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<Duration>, BoxError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -97,7 +97,6 @@ pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<D
         }
         latencies.extend(load.measured.contains(&at).then_some(latency));
     }
-    latencies.sort_unstable();
     Ok(latencies)
 }
 
@@ -135,7 +134,6 @@ pub(super) fn echo(cluster: &KafkaCluster, job: &Job, load: &Load, start: Instan
         if due.iter().any(Option::is_some) {
             return Err("not every record has come back".into());
         }
-        latencies.sort_unstable();
         Ok(latencies)
     })
 }

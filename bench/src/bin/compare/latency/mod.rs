@@ -10,7 +10,7 @@ use std::{
 use clap::Parser;
 use millstream::prelude::*;
 use millstream_bench::{
-    median,
+    median, percentiles,
     usage::{Usage, resident_mib},
 };
 use millstream_test_broker::ServerConfig;
@@ -273,10 +273,10 @@ fn apply_load(run: &Measurement<'_>, load: &Load, sample: &mut Sample) -> Result
         (usage_at(load.measured.start), usage_at(load.measured.end), calls.join())
     });
     let (before, after, latencies) = (before?, after?, latencies.map_err(|_| "the caller has panicked")??);
-    let last = latencies.len().checked_sub(1).ok_or("no request was measured")?;
+    let latency_s = percentiles(latencies, [50, 99, 100]).ok_or("no request was measured")?;
     let [engine, brokers] = [0, 1].map(|of| [0, 1].map(|part| after[of][part] - before[of][part]));
     [sample.cpu_s, sample.jit_s] = engine;
-    sample.latency_ms = [50, 99, 100].map(|percent| latencies[last * percent / 100].as_secs_f64() * 1e3);
+    sample.latency_ms = latency_s.map(|seconds| seconds * 1e3);
     sample.seconds = load.measured.end.saturating_sub(load.measured.start).as_secs_f64();
     sample.peak_mib = sample.peak_mib.max(resident_mib(pid)?);
     Ok(brokers)
