@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use millstream::dsl::serde::{Serde, SerdeContext};
 use millstream::prelude::Headers;
+use millstream_bench::median;
 use millstream_schemas::SchemaRegistry;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 const RECORDS: u32 = 2_000;
-/// Each round times every case once. Only a case's fastest time is reported, so other load cannot distort the ratio.
+/// Each round times every case once, so that other load affects all cases alike.
 const ROUNDS: usize = if cfg!(debug_assertions) { 5 } else { 300 };
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -86,21 +87,22 @@ fn main() {
 
     let reader = registry.avro_of::<Order>(&schema(&reader_fields)).unwrap();
     let expected = Some(reader.deserialize(&cases[0].1).unwrap());
-    let mut fastest = vec![f64::MAX; cases.len()];
+    let mut rounds = vec![Vec::new(); cases.len()];
     for _ in 0..ROUNDS {
-        for ((_, bytes), nanos) in cases.iter().zip(&mut fastest) {
+        for ((_, bytes), nanos) in cases.iter().zip(&mut rounds) {
             let (start, mut read) = (Instant::now(), None);
             for _ in 0..RECORDS {
                 reader
                     .deserialize_at(black_box(bytes), &context, black_box(&mut read))
                     .unwrap();
             }
-            *nanos = nanos.min(start.elapsed().as_secs_f64() * 1e9 / f64::from(RECORDS));
+            nanos.push(start.elapsed().as_secs_f64() * 1e9 / f64::from(RECORDS));
             assert_eq!(read, expected);
         }
     }
+    let medians = Vec::from_iter(rounds.into_iter().map(|nanos| median(nanos.into_iter())));
     println!("| Writer's schema | ns per record | Ratio (goal: at most 1.5) |\n|---|---|---|");
-    for ((name, _), nanos) in cases.iter().zip(&fastest) {
-        println!("| {name} | {nanos:.0} | {:.2} |", nanos / fastest[0]);
+    for ((name, _), nanos) in cases.iter().zip(&medians) {
+        println!("| {name} | {nanos:.0} | {:.2} |", nanos / medians[0]);
     }
 }
