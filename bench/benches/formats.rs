@@ -40,6 +40,11 @@ fn measure(c: &mut Criterion, name: &str, serde: &impl Serde<Order>) {
     };
     let (headers, mut bytes) = (Headers::new(), Vec::new());
     let context = SerdeContext::value("orders", &headers);
+    // Check the round trip here, because a filter may skip either benchmark.
+    let mut read = None;
+    serde.serialize_at(&order, &context, &mut bytes).unwrap();
+    serde.deserialize_at(&bytes, &context, &mut read).unwrap();
+    assert_eq!(read.as_ref(), Some(&order));
     let mut group = c.benchmark_group("formats");
     group.throughput(Throughput::Elements(1));
     group.bench_function(format!("{name}, written"), |b| {
@@ -49,11 +54,9 @@ fn measure(c: &mut Criterion, name: &str, serde: &impl Serde<Order>) {
             bytes.len()
         });
     });
-    let mut read = None;
     group.bench_function(format!("{name}, read"), |b| {
         b.iter(|| serde.deserialize_at(&bytes, &context, &mut read).unwrap());
     });
-    assert_eq!(read.as_ref(), Some(&order));
     group.finish();
 }
 

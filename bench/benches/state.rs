@@ -204,12 +204,13 @@ fn windows(c: &mut Criterion) {
             let put = store.put(&key(n % 1_000), Some(&[0; 8]), start(n), 1, &context);
             assert!(put.unwrap(), "no window expires");
         };
-        group.bench_function(format!("put and commit, {backend}"), |b| {
-            b.iter(|| {
-                (0..OPERATIONS).for_each(put);
-                bench.state.commit(&[(STORE, 1)]).unwrap();
-            });
-        });
+        let put_and_commit = || {
+            (0..OPERATIONS).for_each(put);
+            bench.state.commit(&[(STORE, 1)]).unwrap();
+        };
+        // The reads need these rows even if a filter skips the next benchmark.
+        put_and_commit();
+        group.bench_function(format!("put and commit, {backend}"), |b| b.iter(put_and_commit));
         let mut value = Vec::new();
         group.bench_function(format!("get, {backend}"), |b| {
             b.iter(|| {
@@ -231,6 +232,8 @@ fn windows(c: &mut Criterion) {
 fn measure_codec<T>(c: &mut Criterion, name: &str, serde: &dyn Serde<T>, value: &T) {
     let mut group = c.benchmark_group("codec");
     let mut bytes = Vec::new();
+    // Decoding needs these bytes even if a filter skips the next benchmark.
+    serde.serialize(value, &mut bytes).unwrap();
     group.bench_function(format!("{name}, encode"), |b| {
         b.iter(|| {
             bytes.clear();
