@@ -119,21 +119,22 @@ fn measure(home: &Path, program: &Path, arguments: [&str; 2], runs: u32) -> Resu
         valgrind.arg(format!("--callgrind-out-file={}/thread", profiles.display()));
         output = capture_output(valgrind.arg(program).args(arguments).arg(RECORDS.to_string()))?;
         let files = fs::read_dir(&profiles).map_err(io_error_at(&profiles))?;
-        let mut texts = files.flatten().filter_map(|file| fs::read_to_string(file.path()).ok());
-        let total = texts.find_map(|profile| stream_thread_total(&profile));
+        let total = stream_thread_total(files.flatten().filter_map(|file| fs::read_to_string(file.path()).ok()));
         let total = total.ok_or_else(|| format!("{}: no profile of a stream thread", profiles.display()))?;
         counts.push(total as f64 / f64::from(RECORDS));
     }
     Ok((median(&counts).unwrap_or(f64::NAN), output.trim().to_owned()))
 }
 
-/// Returns the instructions in the profile of one thread, if that thread processes records.
-fn stream_thread_total(profile: &str) -> Option<u64> {
+/// Returns the instructions of the stream thread, given the profiles of all threads.
+///
+/// Any single function can be renamed or inlined, so this looks for the whole module. Other threads can call into the
+/// module too, but name fewer of its functions.
+fn stream_thread_total(profiles: impl Iterator<Item = String>) -> Option<u64> {
+    let counted = profiles.map(|profile| (profile.matches("millstream::runtime::stream::").count(), profile));
+    let (_, profile) = counted.filter(|(functions, _)| *functions > 0).max()?;
     let total = profile.lines().find_map(|line| line.strip_prefix("totals:"))?;
-    // Released commits use the first of these module names.
-    let processes_records =
-        profile.contains("runtime::stream::work") || profile.contains("runtime::stream::executor::round");
-    total.trim().parse().ok().filter(|_| processes_records)
+    total.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -142,11 +143,16 @@ mod tests {
 
     #[test]
     fn only_the_stream_thread_is_counted() {
-        let profile = |function| format!("events: Ir\nfn=(1) {function}\n1 70\n\ntotals: 70\n");
-        assert_eq!(
-            stream_thread_total(&profile("millstream::runtime::stream::work::f")),
-            Some(70)
-        );
-        assert_eq!(stream_thread_total(&profile("ordering::main")), None);
+        let profile = |functions: &[&str], total: u64| {
+            let lines = functions.iter().map(|f| format!("fn=(1) millstream::runtime::{f}\n"));
+            format!("events: Ir\n{}\ntotals: {total}\n", lines.collect::<String>())
+        };
+        let profiles = [
+            profile(&["deployment::review"], 900),
+            profile(&["stream::tasks::open", "stream::committer::commit"], 70),
+            profile(&["stream::stop_flags::set"], 800),
+        ];
+        assert_eq!(stream_thread_total(profiles.iter().cloned()), Some(70));
+        assert_eq!(stream_thread_total(profiles.into_iter().take(1)), None);
     }
 }
