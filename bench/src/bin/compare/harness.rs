@@ -105,10 +105,7 @@ impl<'a> Harness<'a> {
         engine: Engine,
         records: u64,
     ) -> Result<Run, BoxError> {
-        let mut options = options.clone();
-        if let Some(vary) = workload.vary {
-            vary(&mut options);
-        }
+        let options = workload.options(options);
         self.broker.partitions = options.partitions.into();
         let inputs = workload
             .records_per_input(records)

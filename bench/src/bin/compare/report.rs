@@ -77,12 +77,23 @@ pub(crate) struct Report {
 impl Report {
     /// Prints the tables. Returns an error if a run failed or an output is wrong.
     pub(crate) fn print(&self, options: &Options) -> Result<(), BoxError> {
-        println!("\n{options}\n\n{}", self.tables());
+        println!("\n{}\n\n{}", self.settings(options), self.tables());
         if self.is_valid() {
             Ok(())
         } else {
             Err("a run failed or outputs differ; see the tables".into())
         }
+    }
+
+    /// Returns the common settings, and a line for each measured stage whose workload overrides them.
+    fn settings(&self, options: &Options) -> String {
+        let common = options.to_string();
+        let mut lines = vec![common.clone()];
+        for row in &self.rows {
+            let own = row.workload.options(options).to_string();
+            lines.extend((own != common).then(|| format!("- {} instead: {own}", row.name)));
+        }
+        lines.join("\n")
     }
 
     /// Records the result of a run and returns the progress lines to print for it.
@@ -247,8 +258,10 @@ fn table(header: &str, rows: impl Iterator<Item = String>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
-    use crate::workloads::REAL;
+    use crate::workloads::{REAL, SCALING};
 
     fn add(report: &mut Report, engine: Engine, cpu_s: f64, results: u64, expected: Option<u64>) {
         let samples = vec![Sample {
@@ -283,6 +296,23 @@ mod tests {
         assert!(report.is_valid() && report.tables().contains("| q1 | Kafka Streams | 8.00 | 2.00 | 0.25 |"));
         add(&mut report, Engine::Millstream, 2.0, 4, None);
         assert!(!report.is_valid() && report.tables().contains("UNEQUAL"));
+    }
+
+    #[test]
+    fn settings_include_those_that_a_workload_overrides() {
+        let mut report = Report::default();
+        add(&mut report, Engine::Millstream, 1.0, 5, None);
+        report.rows.push(Row {
+            workload: &SCALING[0],
+            name: "table",
+            engine: Engine::Millstream,
+            samples: Vec::new(),
+        });
+        let settings = report.settings(&Options::parse_from(["compare", "scaling"]));
+        let lines = Vec::from_iter(settings.lines());
+        assert_eq!(lines.len(), 2, "{settings}");
+        assert!(lines[0].contains("256 MiB for state"), "{settings}");
+        assert!(lines[1].starts_with("- table ") && lines[1].contains("64 MiB for state"));
     }
 
     #[test]

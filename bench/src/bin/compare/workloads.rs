@@ -209,6 +209,15 @@ impl Workload {
         }
     }
 
+    /// Returns the options that this workload runs with.
+    pub(crate) fn options(&self, common: &Options) -> Options {
+        let mut options = common.clone();
+        if let Some(vary) = self.vary {
+            vary(&mut options);
+        }
+        options
+    }
+
     /// Returns whether both workloads do the same work, so that their outputs must be equal.
     pub(crate) fn has_same_work_as(&self, other: &Self) -> bool {
         (self.topology, self.inputs, self.records) == (other.topology, other.inputs, other.records)
