@@ -1,7 +1,7 @@
 //! Tests of `list` and `reset` for an application with a source and a sink.
 
 #[expect(dead_code, reason = "the tests of the runtime use the rest")]
-#[path = "../../../tests/connect/fakes.rs"]
+#[path = "../../../tests/applications/connect/fakes.rs"]
 mod fakes;
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Tests a source and a sink on real Kafka, with in-memory fakes of the external systems.
 
-#[path = "../../../tests/connect/fakes.rs"]
+#[path = "../../../tests/applications/connect/fakes.rs"]
 mod fakes;
 
 use millstream::{metrics::DropReason, prelude::*};

@@ -1,5 +1,5 @@
 //! Tests moving state to more partitions, with `kill -9` during the move and with two instances that start together.
-#[path = "../../../../tests/more_partitions/scenario/mod.rs"]
+#[path = "../../../../tests/changes/more_partitions/scenario/mod.rs"]
 mod scenario;
 
 use std::{path::Path, process::Command, time::UNIX_EPOCH};

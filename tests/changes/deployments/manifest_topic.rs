@@ -1,0 +1,244 @@
+//! A *manifest* describes the stores of a deployed version, so that the next version can check its changes at start-up.
+//! These tests cover a manifest topic that is missing, unreadable, denied by ACLs, or written by two versions at once.
+use std::sync::{
+    Arc, Barrier,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use millstream::{
+    cluster::{
+        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Producer,
+        ProducerConfig, Result, Waker,
+    },
+    prelude::*,
+};
+
+use super::{MANIFEST, PROTOCOLS, site::*, windowed};
+
+fn manifests(env: &TestEnv) -> Vec<(String, String)> {
+    env.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap()
+}
+
+/// Counts one record in one-minute windows. Returns the test environment and the record's
+/// timestamp.
+async fn run_first_version(protocol: GroupProtocol) -> (TestEnv, i64) {
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(HOUR));
+    env.write("in", [("ann", 1, t)]);
+    env.run_with_protocol(protocol, windowed("clicks", 1, t)).await;
+    (env, t)
+}
+
+async fn assert_count_continues(env: &TestEnv, protocol: GroupProtocol, t: i64) {
+    env.write("in", [("ann", 1, t)]);
+    env.run_with_protocol(protocol, windowed("clicks", 1, t)).await;
+    assert_eq!(env.values("out", "ann@0"), [1, 2]);
+}
+
+#[tokio::test]
+async fn only_a_change_is_recorded_and_a_stateless_application_gets_no_topic() {
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    assert_count_continues(&env, GroupProtocol::Streams, t).await;
+    assert_eq!(manifests(&env).len(), 1);
+    let env = TestEnv::new(&["in", "out"], 1);
+    let copy = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    env.run(copy).await.unwrap();
+    assert_eq!(env.cluster.topics(), ["in", "out"]);
+}
+
+#[tokio::test]
+async fn an_application_without_a_manifest_adopts_its_settings() {
+    for protocol in PROTOCOLS {
+        let (env, t) = run_first_version(protocol).await;
+        env.delete(MANIFEST);
+        assert_count_continues(&env, protocol, t).await;
+        env.assert_rejected(protocol, windowed("clicks", 2, t), &["window size"])
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn without_a_manifest_a_streams_group_reveals_renamed_and_converted_stores() {
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    env.delete(MANIFEST);
+    let renamed = windowed("visits", 1, t);
+    env.assert_rejected(GroupProtocol::Streams, renamed, &["would be given up"])
+        .await;
+    let plain = topology(|builder| drop(builder.stream::<String, i64>("in").group_by_key().count_with("clicks")));
+    env.assert_rejected(GroupProtocol::Streams, plain, &["was compact,delete and is compact"])
+        .await;
+}
+
+#[tokio::test]
+async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
+    let cases = [
+        ("secret", "it is corrupt"),
+        (r#"{"version":1,"manifest":{"stores":"secret"}}"#, "it is corrupt"),
+        (
+            r#"{"version":2,"secret":0}"#,
+            "format version 2, and this version of Millstream reads up to 1",
+        ),
+    ];
+    for ((value, message), protocol) in cases.into_iter().zip(PROTOCOLS.into_iter().cycle()) {
+        let (env, t) = run_first_version(protocol).await;
+        env.cluster
+            .write(MANIFEST, StringSerde, StringSerde, [("", value)])
+            .unwrap();
+        env.assert_rejected(
+            protocol,
+            windowed("clicks", 1, t),
+            &[message, MANIFEST, "delete this topic"],
+        )
+        .await;
+        let error = env.run(windowed("clicks", 1, t)).await.unwrap_err();
+        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+        env.delete(MANIFEST);
+        assert_count_continues(&env, protocol, t).await;
+    }
+}
+
+/// Later releases must be able to read this exact text, and must find no topology change in it.
+#[tokio::test]
+async fn the_stored_format_is_stable() {
+    let (env, _) = run_first_version(GroupProtocol::Streams).await;
+    let expected = concat!(
+        r#"{"version":1,"manifest":{"generation":1,"stores":{"clicks":{"settings":{"kind":"windowed-aggregation","#,
+        r#""values":{"store-type":"window","window-type":"time","window-size":"60000 ms","advance":"60000 ms","#,
+        r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
+        r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
+        r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
+        r#""delays_other_tasks":false}},"repartition_topics":[],"reads_compact_offsets":true,"retired":{}}}"#,
+    );
+    assert_eq!(manifests(&env)[0].1, expected);
+}
+
+/// A cluster that calls a function before the start-up code creates a consumer or a producer. The function may fail.
+#[derive(Clone)]
+struct HookedCluster(MemoryCluster, Arc<dyn Fn(Client) -> Result<()> + Send + Sync>);
+
+#[derive(Clone, Copy, PartialEq)]
+enum Client {
+    Consumer,
+    Producer,
+}
+
+impl Cluster for HookedCluster {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        if config.client_id == "shop-start" {
+            self.1(Client::Consumer)?;
+        }
+        self.0.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        if config.client_id == "shop-start" {
+            self.1(Client::Producer)?;
+        }
+        self.0.producer(config, waker)
+    }
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        self.0.group(client_id, group_id, waker)
+    }
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
+        self.0.admin(client_id)
+    }
+    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        self.0.group_admin(client_id)
+    }
+}
+
+#[tokio::test]
+async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
+    for denied in [Client::Consumer, Client::Producer] {
+        let (env, t) = run_first_version(GroupProtocol::Streams).await;
+        if denied == Client::Producer {
+            env.delete(MANIFEST);
+        }
+        let deny = move |client| match client == denied {
+            true => Err(ClusterError::new(ErrorClass::Fatal, 29, "TOPIC_AUTHORIZATION_FAILED")),
+            false => Ok(()),
+        };
+        env.write("in", [("ann", 1, t)]);
+        let cluster = HookedCluster(env.cluster.clone(), Arc::new(deny));
+        let app = env.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
+        app.until_caught_up(env.time_left()).await.unwrap();
+        assert_eq!(env.values("out", "ann@0"), [1, 2]);
+        assert_eq!(manifests(&env).len(), usize::from(denied == Client::Consumer));
+    }
+}
+
+/// Both versions pass the start-up check before either has written its manifest. They use the same topics, so the group
+/// coordinator would accept both. Only the order of the two manifests decides which version runs.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
+    let (env, second) = (TestEnv::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
+    let version = |advance| {
+        topology(|builder| {
+            let clicks = builder.stream::<String, i64>("in").group_by_key();
+            let windows = TimeWindows::of(minutes(2)).advance_by(minutes(advance));
+            write_window_counts(&clicks.windowed_by(windows).count_with("clicks"), 0);
+        })
+    };
+    let (barrier, waits) = (Barrier::new(2), std::sync::atomic::AtomicU32::new(0));
+    let wait_at_barrier = move |client| {
+        if client == Client::Producer && waits.fetch_add(1, std::sync::atomic::Ordering::SeqCst) < 2 {
+            barrier.wait();
+        }
+        Ok(())
+    };
+    let cluster = HookedCluster(env.cluster.clone(), Arc::new(wait_at_barrier));
+    let (first, other) = tokio::join!(
+        env.app().start_on(cluster.clone(), version(1)),
+        env.app().state_dir(second.path()).start_on(cluster, version(2)),
+    );
+    let (app, error, advance) = match (first, other) {
+        (Ok(app), Err(error)) => (app, error, 1),
+        (Err(error), Ok(app)) => (app, error, 2),
+        (first, other) => panic!("{:?}", (first.err(), other.err())),
+    };
+    assert!(error.message().contains("window advance"), "{error}");
+    env.write("in", [("ann", 1, ago(HOUR))]);
+    app.until_caught_up(env.time_left()).await.unwrap();
+    env.close(app).await.unwrap();
+    env.cluster.clean_logs();
+    assert_eq!(manifests(&env).len(), 2);
+    env.assert_rejected(GroupProtocol::Streams, version(3 - advance), &["window advance"])
+        .await;
+    env.run(version(advance)).await.unwrap();
+}
+
+/// Returns a cluster and a flag, which is initially true. While the flag is true, manifests cannot be written.
+fn with_outage(env: &TestEnv) -> (HookedCluster, Arc<AtomicBool>) {
+    let is_down = Arc::new(AtomicBool::new(true));
+    let flag = is_down.clone();
+    let fail = move |client| match client == Client::Producer && flag.load(Relaxed) {
+        true => Err(ClusterError::new(ErrorClass::Retry, 19, "NOT_ENOUGH_REPLICAS")),
+        false => Ok(()),
+    };
+    (HookedCluster(env.cluster.clone(), Arc::new(fail)), is_down)
+}
+
+#[tokio::test]
+async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
+    let env = TestEnv::new(&["in", "out"], 1);
+    let (cluster, is_down) = with_outage(&env);
+    let app = env.app().start_on(cluster, windowed("clicks", 1, 0)).await.unwrap();
+    app.until_running(seconds(1)).await.unwrap_err();
+    is_down.store(false, Relaxed);
+    app.until_running(env.time_left()).await.unwrap();
+    assert_eq!(manifests(&env).len(), 1);
+}
+
+#[tokio::test]
+async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest() {
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    let (cluster, _) = with_outage(&env);
+    let start = |version| env.app().startup_timeout(seconds(1)).start_on(cluster.clone(), version);
+    let stateless = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    let error = start(stateless).await.err().unwrap().to_string();
+    assert!(
+        error.contains(MANIFEST) && error.contains("NOT_ENOUGH_REPLICAS"),
+        "{error}"
+    );
+    env.delete(MANIFEST);
+    let app = start(windowed("clicks", 1, t)).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
+}
