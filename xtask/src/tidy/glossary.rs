@@ -2,7 +2,8 @@
 //!
 //! Text that must not change is exempt: identifiers in a released API, string literals that are names or test data,
 //! the messages in `RELEASED_TEXT`, and `CHANGELOG.md`, which lists former names.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use super::Finding;
 use super::files::File;
@@ -74,22 +75,39 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-fn terms_in(words: &[String]) -> Vec<(&'static str, &'static str)> {
-    static ALL: std::sync::LazyLock<Vec<(&str, Vec<&str>, &str)>> = std::sync::LazyLock::new(|| {
-        let each = |(terms, standard): (&'static str, &'static str)| {
-            terms
-                .split(',')
-                .map(move |term| (term, term.split(' ').collect(), standard))
-        };
-        TERMS.into_iter().flat_map(each).collect()
+fn terms_in(words: &[String]) -> BTreeSet<(&'static str, &'static str)> {
+    /// Terms and their replacements, by the stem of the term's first word.
+    static BY_STEM: LazyLock<BTreeMap<&str, Vec<(&str, &str)>>> = LazyLock::new(|| {
+        let mut map = BTreeMap::<_, Vec<_>>::new();
+        for (terms, standard) in TERMS {
+            for term in terms.split(',') {
+                let first = term.split_once(' ').map_or(term, |(first, _)| first);
+                map.entry(stem(first)).or_default().push((term, standard));
+            }
+        }
+        map
     });
     let is_form_of = |word: &str, part: &str| word.strip_prefix(part).is_some_and(|rest| matches!(rest, "" | "s"));
-    let occurs = |parts: &[&str]| {
-        let mut windows = words.windows(parts.len());
-        windows.any(|window| window.iter().zip(parts).all(|(word, part)| is_form_of(word, part)))
-    };
-    let found = ALL.iter().filter(|(_, parts, _)| occurs(parts));
-    found.map(|(term, _, standard)| (*term, *standard)).collect()
+    let mut found = BTreeSet::new();
+    for (start, word) in words.iter().enumerate() {
+        let occurs = |term: &str| {
+            let mut parts = term.split(' ').zip(start..);
+            parts.all(|(part, at)| words.get(at).is_some_and(|word| is_form_of(word, part)))
+        };
+        found.extend(
+            BY_STEM
+                .get(stem(word))
+                .into_iter()
+                .flatten()
+                .filter(|(term, _)| occurs(term)),
+        );
+    }
+    found
+}
+
+/// Returns the same text for a word and its plural.
+fn stem(word: &str) -> &str {
+    word.trim_end_matches('s')
 }
 
 /// Returns the lower-case words of a line that are not exempt.
