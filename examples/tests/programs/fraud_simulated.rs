@@ -1,5 +1,7 @@
 //! Fraud detection on three instances gives the same alerts with and without faults.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+use std::ops::Range;
+
 use millstream::prelude::*;
 use millstream::testing::{Faults, Simulator};
 use millstream_examples::fraud::{self, Alert, CardPresent, Event, Generator, Payment, Profile};
@@ -37,12 +39,23 @@ fn alerts(simulator: &Simulator, seed: u64) -> Vec<String> {
     alerts
 }
 
-#[test]
-fn crashes_and_rebalances_change_no_alert() {
+fn assert_faults_change_no_alert(seeds: Range<u64>) {
     let expected = alerts(&simulator().instances(1).faults(Faults::none()), 0);
     assert!(!expected.is_empty());
     let simulator = simulator();
-    for seed in 0..30 {
+    for seed in seeds {
         assert_eq!(alerts(&simulator, seed), expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn crashes_and_rebalances_change_no_alert() {
+    assert_faults_change_no_alert(0..8);
+}
+
+mod extended {
+    #[test]
+    fn crashes_and_rebalances_change_no_alert() {
+        super::assert_faults_change_no_alert(8..30);
     }
 }

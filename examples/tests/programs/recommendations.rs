@@ -1,5 +1,7 @@
 //! Tests that recommendations beat the trending items, and that no click is lost or counted twice.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+use std::ops::Range;
+
 use clap::Parser;
 use millstream::testing::{Simulator, TopologyTestDriver};
 use millstream::{ErrorKind, prelude::*};
@@ -38,8 +40,7 @@ async fn the_program_evaluates_every_click() {
     assert!(quality.new > quality.clicks / 4, "{quality}");
 }
 
-#[test]
-fn every_click_is_evaluated_once_under_faults() {
+fn assert_clicks_are_evaluated_once(seeds: Range<u64>) {
     let clicks = Generator::new(5, 10, 40).clicks();
     let count = u64::try_from(clicks.len()).unwrap();
     let config = StreamsConfig::new("recommendations").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
@@ -51,7 +52,7 @@ fn every_click_is_evaluated_once_under_faults() {
         .topic(recommendations::TRENDING, 1)
         .topic(recommendations::QUALITY, 1)
         .timed_records(recommendations::CLICKS, StringSerde, json::<Click>(), clicks);
-    for seed in 0..20 {
+    for seed in seeds {
         let run = simulator.run(seed).unwrap();
         let qualities = run
             .read(recommendations::QUALITY, StringSerde, json::<Quality>())
@@ -61,5 +62,17 @@ fn every_click_is_evaluated_once_under_faults() {
             Some(count),
             "seed {seed}"
         );
+    }
+}
+
+#[test]
+fn every_click_is_evaluated_once_under_faults() {
+    assert_clicks_are_evaluated_once(0..3);
+}
+
+mod extended {
+    #[test]
+    fn every_click_is_evaluated_once_under_faults() {
+        super::assert_clicks_are_evaluated_once(3..20);
     }
 }

@@ -148,3 +148,16 @@ fn committed_offsets_never_decrease_after_a_retried_commit() {
     };
     assert_survives(&counting().faults(faults), "late offsets refused", 1);
 }
+
+// `simulate` also runs the seeds of the next two tests, but without debug assertions.
+#[test]
+fn further_combinations_equal_the_model() {
+    combinations_pass(Mode::Ordered, 80..250);
+    combinations_pass(Mode::AtLeastOnce, 40..100);
+    combinations_pass(Mode::Backfill, 0..280);
+}
+
+#[test]
+fn further_lifecycle_events_cause_no_loss_or_duplicates() {
+    assert!(run_without_failure(lifecycle::FIRST_SEED + 40..lifecycle::FIRST_SEED + 100).compared > 0);
+}

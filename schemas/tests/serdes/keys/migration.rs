@@ -198,12 +198,12 @@ fn compact(rows: &mut Vec<Row>) {
     rows.retain(|row| row.0.is_some());
 }
 
-/// Without transactions, a killed process may have written any prefix of its records to each changelog.
-#[tokio::test]
-async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
+/// Without transactions, a killed process may have written any prefix of its records to each changelog. Tries the
+/// prefixes whose lengths are multiples of `step`.
+async fn assert_killed_migration_resumes(step: usize) -> Outcome {
     let [(name, format), _] = Format::all();
     let (before, after) = (recorded(name)?, snapshot_after_migration(name, &format).await?);
-    for written in 1.. {
+    for written in (step..).step_by(step) {
         for compacted in [false, true] {
             let (mut killed, mut is_complete) = (before.clone(), true);
             for (topic, kept) in killed
@@ -233,6 +233,18 @@ async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
         }
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_killed_migration_resumes() -> Outcome {
+    assert_killed_migration_resumes(5).await
+}
+
+mod extended {
+    #[tokio::test]
+    async fn a_migration_may_be_killed_after_any_changelog_record() -> super::Outcome {
+        super::assert_killed_migration_resumes(1).await
+    }
 }
 
 #[tokio::test]

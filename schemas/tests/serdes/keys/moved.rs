@@ -6,7 +6,10 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
-use millstream::prelude::*;
+use millstream::prelude::{
+    ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
+    *,
+};
 use tempfile::TempDir;
 
 use super::{
@@ -17,8 +20,7 @@ use super::{
 };
 use crate::support::Outcome;
 
-const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
-const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
+const GUARANTEES: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
 
 /// Maps each output key, such as `count 7` (operator label and key ID), to its sorted values.
 type Results = BTreeMap<String, Vec<String>>;
@@ -141,36 +143,38 @@ fn assert_same(found: &Results, expected: &Results, case: &str) {
     assert!(list.is_empty(), "{case}:\n{}", list.join("\n"));
 }
 
-async fn assert_upgrade_keeps_results(previous: PreviousVersion) -> Outcome {
+/// Each case is a guarantee and whether the local state exists.
+async fn assert_upgrade_keeps_results(previous: PreviousVersion, cases: [(ProcessingGuarantee, bool); 2]) -> Outcome {
     let expected = previous.expected().await?;
-    for guarantee in GUARANTEES {
-        for with_state in [true, false] {
-            let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(with_state)?);
-            let builder = instance(dir.path()).processing_guarantee(guarantee);
-            let app = builder.start_on(cluster.clone(), previous.topology()).await?;
-            let case = format!("{guarantee:?}, local state: {with_state}");
-            assert_same(&previous.finish(&app, &cluster).await?, &expected, &case);
-            app.close(CloseOptions::default()).await?;
-        }
+    for (guarantee, with_state) in cases {
+        let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(with_state)?);
+        let builder = instance(dir.path()).processing_guarantee(guarantee);
+        let app = builder.start_on(cluster.clone(), previous.topology()).await?;
+        let case = format!("{guarantee:?}, local state: {with_state}");
+        assert_same(&previous.finish(&app, &cluster).await?, &expected, &case);
+        app.close(CloseOptions::default()).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn rows_move_if_the_release_partitioned_them_by_another_encoding() -> Outcome {
-    assert_upgrade_keeps_results(PreviousVersion::release()?).await
+    assert_upgrade_keeps_results(PreviousVersion::release()?, [(ExactlyOnce, true), (AtLeastOnce, false)]).await
 }
 
 #[tokio::test]
 async fn rows_move_after_a_change_of_the_key_schema() -> Outcome {
-    assert_upgrade_keeps_results(PreviousVersion::schema().await?).await
+    assert_upgrade_keeps_results(
+        PreviousVersion::schema().await?,
+        [(ExactlyOnce, false), (AtLeastOnce, true)],
+    )
+    .await
 }
 
-#[tokio::test]
-async fn concurrent_instances_move_rows_and_promoted_standbys_have_them() -> Outcome {
+async fn assert_concurrent_instances_move_rows(cases: &[(ProcessingGuarantee, GroupProtocol)]) -> Outcome {
     let previous = PreviousVersion::release()?;
     let expected = previous.expected().await?;
-    for (guarantee, protocol) in GUARANTEES.into_iter().flat_map(|g| PROTOCOLS.map(|p| (g, p))) {
+    for &(guarantee, protocol) in cases {
         let cluster = previous.snapshot.cluster();
         let dirs = previous.three_directories()?;
         let start = |n: usize| {
@@ -190,6 +194,11 @@ async fn concurrent_instances_move_rows_and_promoted_standbys_have_them() -> Out
         second.close(CloseOptions::default()).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn concurrent_instances_move_rows_and_promoted_standbys_have_them() -> Outcome {
+    assert_concurrent_instances_move_rows(&[(ExactlyOnce, GroupProtocol::Streams)]).await
 }
 
 #[tokio::test]
@@ -280,15 +289,33 @@ async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
 mod extended {
     use super::*;
 
+    #[tokio::test]
+    async fn rows_move_with_the_other_pairs_of_guarantee_and_local_state() -> Outcome {
+        assert_upgrade_keeps_results(PreviousVersion::release()?, [(ExactlyOnce, false), (AtLeastOnce, true)]).await?;
+        assert_upgrade_keeps_results(
+            PreviousVersion::schema().await?,
+            [(ExactlyOnce, true), (AtLeastOnce, false)],
+        )
+        .await
+    }
+
+    #[tokio::test]
+    async fn concurrent_instances_move_rows_with_the_other_pairs_of_guarantee_and_protocol() -> Outcome {
+        assert_concurrent_instances_move_rows(&[
+            (ExactlyOnce, GroupProtocol::Classic),
+            (AtLeastOnce, GroupProtocol::Streams),
+            (AtLeastOnce, GroupProtocol::Classic),
+        ])
+        .await
+    }
+
     /// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
     async fn assert_move_survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
         let previous = PreviousVersion::release()?;
         let (cluster, trigger) = (previous.snapshot.cluster(), Arc::new(CrashTrigger::default()));
         let dirs = previous.three_directories()?;
         // Without transactions, a crash causes duplicate results. So at-least-once runs crash only once rows are moving.
-        trigger
-            .is_armed
-            .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
+        trigger.is_armed.store(guarantee == ExactlyOnce, SeqCst);
         let builder = |run: usize| {
             let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
             builder.group_protocol(protocol).instance_name("only")
@@ -304,7 +331,7 @@ mod extended {
         assert!(run > 15, "only {run} crashes");
         let app = builder(run + 1).start_on(cluster.clone(), previous.topology()).await?;
         let mut found = previous.finish(&app, &cluster).await?;
-        if guarantee == ProcessingGuarantee::AtLeastOnce {
+        if guarantee == AtLeastOnce {
             // The sub-topology of the orders may have crashed while it processed its backlog, which duplicates results.
             found
                 .iter_mut()
@@ -317,12 +344,12 @@ mod extended {
 
     #[tokio::test]
     async fn a_move_resumes_after_crashes_under_exactly_once() -> Outcome {
-        assert_move_survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
+        assert_move_survives_crashes(ExactlyOnce, GroupProtocol::Streams).await
     }
 
     #[tokio::test]
     async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
-        assert_move_survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
+        assert_move_survives_crashes(AtLeastOnce, GroupProtocol::Classic).await
     }
 }
 
