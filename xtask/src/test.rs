@@ -41,13 +41,15 @@ enum Step {
     Format,
     /// The architecture rules.
     Tidy,
-    /// Clippy on the workspace, and on the default demo without features. This also builds the tests.
+    /// Tests against real Kafka. They mostly wait, so the other tests compile meanwhile. `tests` selects this step too.
+    Brokers,
+    /// Clippy on the workspace, except the benchmarks. This also builds the tests.
     Lints,
     /// Recorded behaviour of Kafka Streams.
     Conformance,
     /// The examples in the documentation. They run during `tests` if that is selected too.
     DocTests,
-    /// Unit tests, simulation, RocksDB, real Kafka and the Redis adapter.
+    /// Unit tests, simulation, RocksDB and the Redis adapter.
     Tests,
     /// Broker tests again, with TLS, SASL and an authorizer.
     Secured,
@@ -59,7 +61,7 @@ enum Step {
     Connectors,
     /// Long simulation runs and mutation tests.
     Simulation,
-    /// Clippy without RocksDB and librdkafka.
+    /// Clippy without RocksDB and librdkafka, and on the default demo without features.
     RustLints,
     /// Tests without RocksDB and librdkafka.
     RustTests,
@@ -71,13 +73,13 @@ enum Step {
     Messages,
     /// An application and the CLI outside the checkout, from a path, from git and from packages.
     Outside,
-    /// Clippy and unit tests with every feature of the published crates, except the connectors.
+    /// Clippy on the benchmarks. Clippy and unit tests with every feature of the published crates, except the connectors.
     Features,
 }
 
 const QUICK: [Step; 4] = [Step::Format, Step::Tidy, Step::RustLints, Step::RustTests];
 
-/// The step `Tests` skips tests whose path contains this text, and `Extended` runs only those, so no test runs twice.
+/// The steps `Brokers` and `Tests` skip tests whose path contains this text, and `Extended` runs only those.
 const EXTENDED: &str = "extended::";
 
 /// The modules of broker tests that the step `Secured` skips. They either configure their own connections, or are slow
@@ -86,8 +88,11 @@ const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults clien
     harness kerberos large_state log_identity page producer providers schema_registry secured";
 
 /// Git pathspecs of the test files that the workspace build must include. The excluded files run in other steps.
-const WORKSPACE_TESTS: [&str; 4] = [
+const WORKSPACE_TESTS: [&str; 6] = [
     ":(glob)**/tests/**/*.rs",
+    // These have targets with `test = false`.
+    "examples",
+    "integration-tests/src/bin",
     ":!dsl/tests/messages.rs",
     ":!examples/pipelines",
     ":!connectors",
@@ -122,7 +127,7 @@ fn needs(steps: &[Step]) -> Vec<Need> {
     if steps.iter().any(|step| !QUICK.contains(step)) {
         needs.extend([Need::Compiler, Need::Make, Need::Libclang, Need::Gssapi]);
     }
-    if includes_any(&[Step::Tests, Step::Secured, Step::Extended]) {
+    if includes_any(&[Step::Brokers, Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
     needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
@@ -140,17 +145,27 @@ impl Options {
         steps.retain(|step| !self.quick || QUICK.contains(step));
         steps.retain(|step| match self.only.is_empty() {
             true => self.quick || self.all || *step <= Step::Tests,
-            false => self.only.contains(step),
+            false => self.only.contains(step) || (*step == Step::Brokers && self.only.contains(&Step::Tests)),
         });
         steps
     }
 
     fn run(&self, step: Step) -> Result {
-        let build = || Build::of(self.workspace("build").arg("--all-targets"));
+        let build = || Build::of(&mut self.test_build());
         match step {
             Step::Format => run::run(cargo().args(["fmt", "--all", "--check"])),
             Step::Tidy => tidy::run(),
-            Step::Lints => lints(&build()?),
+            Step::Brokers => {
+                // With the libraries, both cores have work while cargo waits for `millstream`.
+                let build = Build::of(self.workspace("build").args(["--lib", "--test=kafka"]))?;
+                let mut tests = build.broker_tests()?;
+                tests.args(["--skip", EXTENDED]);
+                self.run_and_prebuild(|| run::run(&mut tests), Step::Tests, &self.test_build())
+            }
+            Step::Lints => {
+                let build = build()?;
+                build.deny_warnings().and(build.deny_unbuilt_tests(&WORKSPACE_TESTS))
+            }
             // Many cases are questionable topologies on purpose, so their warnings are shown only after a failure.
             Step::Conformance => run::capture_output(build()?.binary("conformance")?.arg(paths::root().join(CASES)))
                 .map(|summary| print!("{summary}")),
@@ -159,7 +174,7 @@ impl Options {
                 let build = build()?;
                 let has_docs = self.steps().contains(&Step::DocTests);
                 let docs = has_docs.then(|| scope.spawn(|| run::run_quietly(&mut self.doc_tests())));
-                let tests = build.run_with(&["--skip", EXTENDED], &mut build.broker_tests()?);
+                let tests = build.run_with(&["--skip", EXTENDED], || Ok(()));
                 let docs = docs.map_or(Ok(()), |docs| {
                     docs.join().map_err(|_| "the doc test runner panicked")?
                 });
@@ -176,10 +191,10 @@ impl Options {
                 let build = build()?;
                 let mut tests = build.broker_tests()?;
                 // Several of these tests run three brokers each.
-                tests.arg("--test-threads=3");
+                tests.args([EXTENDED, "--test-threads=3"]);
                 tests.env("MILLSTREAM_TEST_APP", built_program("counting-app").get_program());
                 self.run_and_prebuild(
-                    || build.run_with(&[EXTENDED], &mut tests),
+                    || build.run_with(&[EXTENDED], || run::run(&mut tests)),
                     Step::RustLints,
                     &pure_rust_build(),
                 )
@@ -192,7 +207,11 @@ impl Options {
                     SIMULATIONS.map(|arguments| run::run(built_program("simulate").args(arguments.split(' '))));
                 results.into_iter().collect()
             }
-            Step::RustLints => Build::of(&mut pure_rust_build())?.deny_warnings(),
+            Step::RustLints => {
+                Build::of(&mut pure_rust_build())?.deny_warnings()?;
+                // Every other build enables `http`, so it would miss code of the demo that wrongly needs it.
+                Build::of(&mut lean::cargo_on("clippy", lean::DEMO))?.deny_warnings()
+            }
             Step::RustTests => Build::of(&mut pure_rust_build())?.run_without_brokers(),
             Step::Api => api::check(),
             Step::Docs => run::run(
@@ -202,17 +221,20 @@ impl Options {
             ),
             Step::Messages => run::run(lean::cargo_on("test", "millstream-dsl").args(["--test", "messages"])),
             Step::Outside => outside::check(),
-            Step::Features => {
-                let mut tests = self.workspace("test");
-                // Use the system's OpenSSL. It tests the same Millstream code, and saves minutes of compilation.
-                tests.args(["--lib", "--no-run"]).env("OPENSSL_NO_VENDOR", "1");
-                let crates = run::published_crates()?.into_iter();
-                for (package, features) in crates.filter(|(name, _)| name != connectors::PACKAGE) {
-                    tests.args(features.iter().map(|name| format!("--features={package}/{name}")));
-                }
-                Build::of(&mut tests).and_then(|build| build.deny_warnings().and(build.run_without_brokers()))
-            }
+            Step::Features => self.features(),
         }
+    }
+
+    fn features(&self) -> Result {
+        Build::of(self.workspace("build").arg("--all-targets"))?.deny_warnings()?;
+        let mut tests = self.workspace("test");
+        // Use the system's OpenSSL. It tests the same Millstream code, and saves minutes of compilation.
+        tests.args(["--lib", "--no-run"]).env("OPENSSL_NO_VENDOR", "1");
+        let crates = run::published_crates()?.into_iter();
+        for (package, features) in crates.filter(|(name, _)| name != connectors::PACKAGE) {
+            tests.args(features.iter().map(|name| format!("--features={package}/{name}")));
+        }
+        Build::of(&mut tests).and_then(|build| build.deny_warnings().and(build.run_without_brokers()))
     }
 
     /// Returns the cargo command that builds the default tier. It compiles with Clippy, so lints need no second build.
@@ -238,6 +260,13 @@ impl Options {
         cargo
     }
 
+    /// Builds the test programs and the binaries that they start.
+    fn test_build(&self) -> Command {
+        let mut build = self.workspace("build");
+        build.args(["--tests", "--bin=conformance"]);
+        build
+    }
+
     fn doc_tests(&self) -> Command {
         let mut tests = self.workspace("test");
         // One at a time, because examples share the default state directory.
@@ -256,14 +285,6 @@ impl Options {
             tests()
         })
     }
-}
-
-fn lints(workspace: &Build) -> Result {
-    workspace
-        .deny_warnings()
-        .and(workspace.deny_unbuilt_tests(&WORKSPACE_TESTS))?;
-    // Lint the demo alone too. A workspace build always enables `http`, so it would miss code that wrongly needs it.
-    Build::of(&mut lean::cargo_on("clippy", lean::DEMO))?.deny_warnings()
 }
 
 pub(crate) fn compiler() -> PathBuf {

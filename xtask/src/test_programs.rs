@@ -1,4 +1,5 @@
 //! Builds test programs and runs them concurrently, because most of them wait most of the time.
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -42,8 +43,11 @@ impl Build {
         let lines = String::from_utf8_lossy(&out.stdout);
         let messages: Vec<Value> = lines.lines().flat_map(serde_json::from_str).collect();
         let warnings = messages.iter().filter_map(|line| line["message"]["rendered"].as_str());
+        let mut programs: Vec<Program> = messages.iter().filter_map(program).collect();
+        // Large programs tend to run longest. If one started last, it would run alone.
+        programs.sort_by_cached_key(|program| Reverse(fs::metadata(&program.executable).map_or(0, |file| file.len())));
         let build = Self {
-            programs: messages.iter().filter_map(program).collect(),
+            programs,
             warnings: warnings.map(str::to_owned).collect(),
             variables: run::variables(cargo),
         };
@@ -79,7 +83,9 @@ impl Build {
             .lines()
             .find(|file| !resolve(file).is_some_and(|path| built.contains(&path)));
         unbuilt.map_or(Ok(()), |file| {
-            Err(format!("the tests in {file} never run: add it to a test program"))
+            Err(format!(
+                "the tests in {file} never run: add it to a test program, or remove `test = false`"
+            ))
         })
     }
 
@@ -101,8 +107,9 @@ impl Build {
         self.run(|program| Some(self.command(program)))
     }
 
-    /// Runs all test programs with the arguments `filter`, and then `broker_tests`. `CPU_BOUND` programs run alongside.
-    pub(crate) fn run_with(&self, filter: &[&str], broker_tests: &mut Command) -> Result {
+    /// Runs all test programs except the broker tests with the arguments `filter`, and calls `then`. `CPU_BOUND` programs
+    /// run alongside both.
+    pub(crate) fn run_with(&self, filter: &[&str], then: impl FnOnce() -> Result) -> Result {
         let is_cpu_bound = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
         let command = |program: &Program| {
             let mut command = self.command(program);
@@ -112,7 +119,7 @@ impl Build {
         thread::scope(|scope| {
             let background = scope.spawn(|| self.run(|p| is_cpu_bound(p).then(|| run::with_low_priority(&command(p)))));
             let result = self.run(|p| (!is_cpu_bound(p)).then(|| command(p)));
-            let result = result.and(run::run(broker_tests.args(filter)));
+            let result = result.and(then());
             result.and(background.join().map_err(|_| "the test runner panicked")?)
         })
     }
@@ -202,7 +209,7 @@ mod tests {
                 let mut build = build(program, "lib", true);
                 build.programs[0].source = source.into();
                 assert_eq!(
-                    build.run_with(&[], &mut Command::new(brokers)).is_ok(),
+                    build.run_with(&[], || run::run(&mut Command::new(brokers))).is_ok(),
                     program == brokers
                 );
             }
