@@ -5,23 +5,6 @@ use millstream::prelude::*;
 use millstream::testing::{Simulator, TopologyTestDriver};
 use millstream_examples::decisions::{self, Chargeback, Decision, Event, Generator, Payment, Verdict};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn most_fraud_is_stopped_with_few_false_positives() {
-    let arguments = [
-        "card_decisions",
-        "--payments",
-        "6000",
-        "--cards",
-        "1500",
-        "--exactly-once",
-    ];
-    let quality = decisions::run(&decisions::Arguments::parse_from(arguments))
-        .await
-        .unwrap();
-    assert_eq!(quality.repeated, 0, "{quality}");
-    assert!(quality.precision() > 0.9 && quality.recall() > 0.6, "{quality}");
-}
-
 pub(crate) fn payment(id: u64, device: &str) -> Payment {
     Payment {
         id,
@@ -80,6 +63,23 @@ fn payments() -> Vec<(String, Payment, i64)> {
 
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn most_fraud_is_stopped_with_few_false_positives() {
+        let arguments = [
+            "card_decisions",
+            "--payments",
+            "6000",
+            "--cards",
+            "1500",
+            "--exactly-once",
+        ];
+        let quality = decisions::run(&decisions::Arguments::parse_from(arguments))
+            .await
+            .unwrap();
+        assert_eq!(quality.repeated, 0, "{quality}");
+        assert!(quality.precision() > 0.9 && quality.recall() > 0.6, "{quality}");
+    }
 
     #[test]
     fn each_payment_is_decided_once_under_faults() {

@@ -7,29 +7,6 @@ use millstream::testing::{Simulator, TopologyTestDriver};
 use millstream::{ErrorKind, prelude::*};
 use millstream_examples::recommendations::{self, Click, Generator, Quality};
 
-#[test]
-fn lists_predict_more_clicks_than_trending_items() {
-    let topology = recommendations::topology().unwrap();
-    let driver = TopologyTestDriver::builder(&topology)
-        .emit_interval(millis(0))
-        .build()
-        .unwrap();
-    let clicks = driver
-        .input(recommendations::CLICKS, StringSerde, json::<Click>())
-        .unwrap();
-    for (person, click, at_ms) in Generator::new(1, 1_500, 2_600).clicks() {
-        clicks.at_ms(at_ms).pipe(person, click).unwrap();
-    }
-    let output = driver
-        .output(recommendations::QUALITY, StringSerde, json::<Quality>())
-        .unwrap();
-    let qualities = output.read_values().unwrap();
-    // Lists are empty until the first visits close after half an hour, so evaluate only the second half of the run.
-    let (at_halfway, all) = (qualities[qualities.len() / 2], qualities[qualities.len() - 1]);
-    let (foreseen, popular) = (all.foreseen - at_halfway.foreseen, all.popular - at_halfway.popular);
-    assert!(foreseen > 3 * popular && foreseen > 300, "{at_halfway}, and then {all}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_program_evaluates_every_click() {
     let arguments = ["recommendations", "--visits", "200", "--people", "20"];
@@ -71,8 +48,33 @@ fn every_click_is_evaluated_once_under_faults() {
 }
 
 mod extended {
+    use super::*;
+
+    #[test]
+    fn lists_predict_more_clicks_than_trending_items() {
+        let topology = recommendations::topology().unwrap();
+        let driver = TopologyTestDriver::builder(&topology)
+            .emit_interval(millis(0))
+            .build()
+            .unwrap();
+        let clicks = driver
+            .input(recommendations::CLICKS, StringSerde, json::<Click>())
+            .unwrap();
+        for (person, click, at_ms) in Generator::new(1, 1_500, 2_600).clicks() {
+            clicks.at_ms(at_ms).pipe(person, click).unwrap();
+        }
+        let output = driver
+            .output(recommendations::QUALITY, StringSerde, json::<Quality>())
+            .unwrap();
+        let qualities = output.read_values().unwrap();
+        // Lists are empty until the first visits close after half an hour, so evaluate only the second half of the run.
+        let (at_halfway, all) = (qualities[qualities.len() / 2], qualities[qualities.len() - 1]);
+        let (foreseen, popular) = (all.foreseen - at_halfway.foreseen, all.popular - at_halfway.popular);
+        assert!(foreseen > 3 * popular && foreseen > 300, "{at_halfway}, and then {all}");
+    }
+
     #[test]
     fn every_click_is_evaluated_once_under_faults() {
-        super::assert_clicks_are_evaluated_once(3..20);
+        assert_clicks_are_evaluated_once(3..20);
     }
 }

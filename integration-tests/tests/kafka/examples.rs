@@ -36,11 +36,6 @@ fn words_are_counted_at_least_once() {
     run_word_count(&[]);
 }
 
-#[test]
-fn words_are_counted_exactly_once() {
-    run_word_count(&["--exactly-once"]);
-}
-
 fn run_fraud(guarantee: &[&str]) {
     run_fraud_on(&KafkaServer::start(1).unwrap(), guarantee);
 }
@@ -63,11 +58,6 @@ fn run_fraud_on(server: &KafkaServer, options: &[&str]) {
 }
 
 #[test]
-fn fraud_is_detected_at_least_once() {
-    run_fraud(&[]);
-}
-
-#[test]
 fn fraud_is_detected_exactly_once() {
     run_fraud(&["--exactly-once"]);
 }
@@ -85,6 +75,16 @@ type Instance = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn words_are_counted_exactly_once() {
+        run_word_count(&["--exactly-once"]);
+    }
+
+    #[test]
+    fn fraud_is_detected_at_least_once() {
+        run_fraud(&[]);
+    }
 
     fn fraud_in_a_classic_group(version: &str) {
         let config = ServerConfig::new(1).version(version.parse().unwrap());

@@ -48,11 +48,6 @@ async fn assert_move_keeps_results(old: i32, is_ordered: bool) {
 }
 
 #[tokio::test]
-async fn every_store_moves_from_2_to_6_partitions() {
-    assert_move_keeps_results(2, false).await;
-}
-
-#[tokio::test]
 async fn every_store_moves_from_4_to_6_partitions() {
     assert_move_keeps_results(4, false).await;
 }
@@ -60,11 +55,6 @@ async fn every_store_moves_from_4_to_6_partitions() {
 #[tokio::test]
 async fn every_ordered_store_moves_from_2_to_6_partitions() {
     assert_move_keeps_results(2, true).await;
-}
-
-#[tokio::test]
-async fn every_ordered_store_moves_from_4_to_6_partitions() {
-    assert_move_keeps_results(4, true).await;
 }
 
 /// Keys 0 and 6 are in different partitions out of 4, and in the same partition out of 6.
@@ -228,5 +218,19 @@ async fn request_retried_after_the_move_gets_its_original_reply() {
             sums(env.grown_app(), &["second", "first", "third"]).await,
             [10, 5, 15].repeat(12)
         );
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_store_moves_from_2_to_6_partitions() {
+        assert_move_keeps_results(2, false).await;
+    }
+
+    #[tokio::test]
+    async fn every_ordered_store_moves_from_4_to_6_partitions() {
+        assert_move_keeps_results(4, true).await;
     }
 }

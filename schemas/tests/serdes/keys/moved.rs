@@ -6,10 +6,7 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
-use millstream::prelude::{
-    ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
-    *,
-};
+use millstream::prelude::*;
 use tempfile::TempDir;
 
 use super::{
@@ -20,7 +17,8 @@ use super::{
 };
 use crate::support::Outcome;
 
-const GUARANTEES: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
+const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
+const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 
 /// Maps each output key, such as `count 7` (operator label and key ID), to its sorted values.
 type Results = BTreeMap<String, Vec<String>>;
@@ -143,62 +141,24 @@ fn assert_same(found: &Results, expected: &Results, case: &str) {
     assert!(list.is_empty(), "{case}:\n{}", list.join("\n"));
 }
 
-/// Each case is a guarantee and whether the local state exists.
-async fn assert_upgrade_keeps_results(previous: PreviousVersion, cases: [(ProcessingGuarantee, bool); 2]) -> Outcome {
+async fn assert_upgrade_keeps_results(previous: PreviousVersion) -> Outcome {
     let expected = previous.expected().await?;
-    for (guarantee, with_state) in cases {
-        let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(with_state)?);
-        let builder = instance(dir.path()).processing_guarantee(guarantee);
-        let app = builder.start_on(cluster.clone(), previous.topology()).await?;
-        let case = format!("{guarantee:?}, local state: {with_state}");
-        assert_same(&previous.finish(&app, &cluster).await?, &expected, &case);
-        app.close(CloseOptions::default()).await?;
+    for guarantee in GUARANTEES {
+        for with_state in [true, false] {
+            let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(with_state)?);
+            let builder = instance(dir.path()).processing_guarantee(guarantee);
+            let app = builder.start_on(cluster.clone(), previous.topology()).await?;
+            let case = format!("{guarantee:?}, local state: {with_state}");
+            assert_same(&previous.finish(&app, &cluster).await?, &expected, &case);
+            app.close(CloseOptions::default()).await?;
+        }
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn rows_move_if_the_release_partitioned_them_by_another_encoding() -> Outcome {
-    assert_upgrade_keeps_results(PreviousVersion::release()?, [(ExactlyOnce, true), (AtLeastOnce, false)]).await
-}
-
-#[tokio::test]
-async fn rows_move_after_a_change_of_the_key_schema() -> Outcome {
-    assert_upgrade_keeps_results(
-        PreviousVersion::schema().await?,
-        [(ExactlyOnce, false), (AtLeastOnce, true)],
-    )
-    .await
-}
-
-async fn assert_concurrent_instances_move_rows(cases: &[(ProcessingGuarantee, GroupProtocol)]) -> Outcome {
-    let previous = PreviousVersion::release()?;
-    let expected = previous.expected().await?;
-    for &(guarantee, protocol) in cases {
-        let cluster = previous.snapshot.cluster();
-        let dirs = previous.three_directories()?;
-        let start = |n: usize| {
-            let builder = instance(dirs[n].path()).processing_guarantee(guarantee);
-            let builder = builder.group_protocol(protocol).stream_threads(2).standby_replicas(1);
-            builder.start_on(cluster.clone(), previous.topology())
-        };
-        let (first, second, third) = tokio::try_join!(start(0), start(1), start(2))?;
-        for app in [&first, &second, &third] {
-            app.until_running(seconds(120)).await?;
-        }
-        catch_up(&first).await;
-        first.close(CloseOptions::default()).await?;
-        third.close(CloseOptions::default()).await?;
-        let case = format!("{guarantee:?}, {protocol:?}");
-        assert_same(&previous.finish(&second, &cluster).await?, &expected, &case);
-        second.close(CloseOptions::default()).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn concurrent_instances_move_rows_and_promoted_standbys_have_them() -> Outcome {
-    assert_concurrent_instances_move_rows(&[(ExactlyOnce, GroupProtocol::Streams)]).await
+    assert_upgrade_keeps_results(PreviousVersion::release()?).await
 }
 
 #[tokio::test]
@@ -290,23 +250,62 @@ mod extended {
     use super::*;
 
     #[tokio::test]
-    async fn rows_move_with_the_other_pairs_of_guarantee_and_local_state() -> Outcome {
-        assert_upgrade_keeps_results(PreviousVersion::release()?, [(ExactlyOnce, false), (AtLeastOnce, true)]).await?;
-        assert_upgrade_keeps_results(
-            PreviousVersion::schema().await?,
-            [(ExactlyOnce, true), (AtLeastOnce, false)],
-        )
-        .await
+    async fn rows_move_after_a_change_of_the_key_schema() -> Outcome {
+        assert_upgrade_keeps_results(PreviousVersion::schema().await?).await
     }
 
     #[tokio::test]
-    async fn concurrent_instances_move_rows_with_the_other_pairs_of_guarantee_and_protocol() -> Outcome {
-        assert_concurrent_instances_move_rows(&[
-            (ExactlyOnce, GroupProtocol::Classic),
-            (AtLeastOnce, GroupProtocol::Streams),
-            (AtLeastOnce, GroupProtocol::Classic),
-        ])
-        .await
+    async fn concurrent_instances_move_rows_and_promoted_standbys_have_them() -> Outcome {
+        let previous = PreviousVersion::release()?;
+        let expected = previous.expected().await?;
+        for (guarantee, protocol) in GUARANTEES.into_iter().flat_map(|g| PROTOCOLS.map(|p| (g, p))) {
+            let cluster = previous.snapshot.cluster();
+            let dirs = previous.three_directories()?;
+            let start = |n: usize| {
+                let builder = instance(dirs[n].path()).processing_guarantee(guarantee);
+                let builder = builder.group_protocol(protocol).stream_threads(2).standby_replicas(1);
+                builder.start_on(cluster.clone(), previous.topology())
+            };
+            let (first, second, third) = tokio::try_join!(start(0), start(1), start(2))?;
+            for app in [&first, &second, &third] {
+                app.until_running(seconds(120)).await?;
+            }
+            catch_up(&first).await;
+            first.close(CloseOptions::default()).await?;
+            third.close(CloseOptions::default()).await?;
+            let case = format!("{guarantee:?}, {protocol:?}");
+            assert_same(&previous.finish(&second, &cluster).await?, &expected, &case);
+            second.close(CloseOptions::default()).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn rows_move_again_only_after_another_schema_change() -> Outcome {
+        let previous = PreviousVersion::schema().await?;
+        let (cluster, dir, other) = (
+            previous.snapshot.cluster(),
+            previous.directory(true)?,
+            tempfile::tempdir()?,
+        );
+        let start =
+            |dir: &Path, encoding| instance(dir).start_on(cluster.clone(), topology(&previous.format.serde(encoding)));
+        let first = start(dir.path(), 2).await?;
+        first.until_running(seconds(120)).await?;
+        catch_up(&first).await;
+        // The second instance starts, which shows that it needs no move. A move would wait for the first instance to stop.
+        start(other.path(), 2).await?.close(CloseOptions::default()).await?;
+        first.close(CloseOptions::default()).await?;
+        cluster.clean_logs();
+        let app = start(dir.path(), 0).await?;
+        assert_same(
+            &previous.finish(&app, &cluster).await?,
+            &previous.expected().await?,
+            "second move",
+        );
+        let counts = app.local(&app.store::<Key, i64>("counts")?)?;
+        assert_eq!(counts.all().count(), IDS.count());
+        Ok(app.close(CloseOptions::default()).await?)
     }
 
     /// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
@@ -315,7 +314,9 @@ mod extended {
         let (cluster, trigger) = (previous.snapshot.cluster(), Arc::new(CrashTrigger::default()));
         let dirs = previous.three_directories()?;
         // Without transactions, a crash causes duplicate results. So at-least-once runs crash only once rows are moving.
-        trigger.is_armed.store(guarantee == ExactlyOnce, SeqCst);
+        trigger
+            .is_armed
+            .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
         let builder = |run: usize| {
             let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
             builder.group_protocol(protocol).instance_name("only")
@@ -331,7 +332,7 @@ mod extended {
         assert!(run > 15, "only {run} crashes");
         let app = builder(run + 1).start_on(cluster.clone(), previous.topology()).await?;
         let mut found = previous.finish(&app, &cluster).await?;
-        if guarantee == AtLeastOnce {
+        if guarantee == ProcessingGuarantee::AtLeastOnce {
             // The sub-topology of the orders may have crashed while it processed its backlog, which duplicates results.
             found
                 .iter_mut()
@@ -344,41 +345,13 @@ mod extended {
 
     #[tokio::test]
     async fn a_move_resumes_after_crashes_under_exactly_once() -> Outcome {
-        assert_move_survives_crashes(ExactlyOnce, GroupProtocol::Streams).await
+        assert_move_survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
     }
 
     #[tokio::test]
     async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
-        assert_move_survives_crashes(AtLeastOnce, GroupProtocol::Classic).await
+        assert_move_survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
     }
-}
-
-#[tokio::test]
-async fn rows_move_again_only_after_another_schema_change() -> Outcome {
-    let previous = PreviousVersion::schema().await?;
-    let (cluster, dir, other) = (
-        previous.snapshot.cluster(),
-        previous.directory(true)?,
-        tempfile::tempdir()?,
-    );
-    let start =
-        |dir: &Path, encoding| instance(dir).start_on(cluster.clone(), topology(&previous.format.serde(encoding)));
-    let first = start(dir.path(), 2).await?;
-    first.until_running(seconds(120)).await?;
-    catch_up(&first).await;
-    // The second instance starts, which shows that it needs no move. A move would wait for the first instance to stop.
-    start(other.path(), 2).await?.close(CloseOptions::default()).await?;
-    first.close(CloseOptions::default()).await?;
-    cluster.clean_logs();
-    let app = start(dir.path(), 0).await?;
-    assert_same(
-        &previous.finish(&app, &cluster).await?,
-        &previous.expected().await?,
-        "second move",
-    );
-    let counts = app.local(&app.store::<Key, i64>("counts")?)?;
-    assert_eq!(counts.all().count(), IDS.count());
-    Ok(app.close(CloseOptions::default()).await?)
 }
 
 /// Stores each click with a header in a store that retains duplicates, and forwards all stored clicks of the key.
