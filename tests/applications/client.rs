@@ -16,7 +16,7 @@ use millstream::{
     testing::Simulator,
 };
 
-use crate::support::{TIMEOUT, cached_word_count, caught_up_app, close, cluster_with, start_app};
+use crate::support::{TIMEOUT, cached_word_count, caught_up_app, close, cluster_with, gated_word_count, start_app};
 
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     ["a b", "b", "b a"].into_iter().map(|line| ("poem", line))
@@ -109,7 +109,8 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let folder = tempfile::tempdir().unwrap();
     // Under at-least-once, commits are 30 s apart unless a caller waits for one.
     let app = KafkaStreams::builder("word-count").state_dir(folder.path());
-    let app = start_app(app, &cluster, cached_word_count()).await;
+    let gate = Arc::default();
+    let app = start_app(app, &cluster, gated_word_count(Arc::clone(&gate))).await;
     let start = Instant::now();
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
@@ -117,8 +118,11 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let counts = BTreeMap::from_iter(cluster.read("counts", StringSerde, I64Serde).unwrap());
     assert_eq!(counts, BTreeMap::from([("a".to_owned(), 2), ("b".to_owned(), 3)]));
 
+    // `until_caught_up` can leave a commit request pending, which would commit the new lines before the lag is read.
+    let closed = gate.lock().await;
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     assert!(app.lag().await.unwrap() > 0, "nothing is committed yet");
+    drop(closed);
     app.until_caught_up(TIMEOUT).await.unwrap();
     let counts = cluster.read("counts", StringSerde, I64Serde).unwrap();
     assert!(counts.contains(&("b".to_owned(), 6)), "{counts:?}");

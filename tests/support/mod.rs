@@ -47,10 +47,20 @@ pub fn word_count() -> Topology {
 
 /// A minimal word count with a record cache on its table.
 pub fn cached_word_count() -> Topology {
+    gated_word_count(Arc::default())
+}
+
+/// Like [`cached_word_count`]. The stream thread blocks before each line while `gate` is locked.
+pub fn gated_word_count(gate: Arc<tokio::sync::Mutex<()>>) -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream::<Option<String>, String>("lines")
-        .flat_map_values(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+        .flat_map_values(move |line| {
+            while gate.try_lock().is_err() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            line.split(' ').map(str::to_owned).collect::<Vec<_>>()
+        })
         .group_by(|_, word| word.clone())
         .count()
         .to_stream()
