@@ -119,7 +119,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     assert_eq!(counts, BTreeMap::from([("a".to_owned(), 2), ("b".to_owned(), 3)]));
 
     // `until_caught_up` can leave a commit request pending, which would commit the new lines before the lag is read.
-    let closed = gate.lock().await;
+    let closed = gate.write().await;
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     assert!(app.lag().await.unwrap() > 0, "nothing is committed yet");
     drop(closed);

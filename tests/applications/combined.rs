@@ -2,15 +2,16 @@
 
 use std::time::UNIX_EPOCH;
 
-use crate::support::{
-    self, PARTITIONS, TIMEOUT, caught_up_app, close, cluster_with, drain, exactly_once_app, run_app, start_app,
-    write_numbers,
-};
 use millstream::{
     Error, ErrorKind,
     cluster::Isolation,
     prelude::*,
     replay::{Input, InputError, MemoryInput, MemoryOutput, Replay, Row, RowOrder},
+};
+
+use crate::support::{
+    self, PARTITIONS, TIMEOUT, caught_up_app, close, cluster_with, drain, exactly_once_app, run_app, start_app,
+    write_numbers,
 };
 
 fn application(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {

@@ -50,13 +50,13 @@ pub fn cached_word_count() -> Topology {
     gated_word_count(Arc::default())
 }
 
-/// Like [`cached_word_count`]. The stream thread blocks before each line while `gate` is locked.
-pub fn gated_word_count(gate: Arc<tokio::sync::Mutex<()>>) -> Topology {
+/// Like [`cached_word_count`]. The stream thread blocks before each line while `gate` is locked for writing.
+pub fn gated_word_count(gate: Arc<tokio::sync::RwLock<()>>) -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream::<Option<String>, String>("lines")
         .flat_map_values(move |line| {
-            while gate.try_lock().is_err() {
+            while gate.try_read().is_err() {
                 std::thread::sleep(Duration::from_millis(1));
             }
             line.split(' ').map(str::to_owned).collect::<Vec<_>>()

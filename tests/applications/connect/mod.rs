@@ -12,16 +12,17 @@ mod sources;
 
 use std::sync::Arc;
 
-use crate::support::{
-    self, PARTITIONS, TIMEOUT, assert_error, close, cluster_with_heartbeat, error_of, exactly_once_app, run_app,
-    start_app, until,
-};
 use fakes::{Broker, Target, message, sorted};
 use millstream::{
     Error, ErrorKind,
     cluster::{Headers, Isolation},
     connect::*,
     prelude::*,
+};
+
+use crate::support::{
+    self, PARTITIONS, TIMEOUT, assert_error, close, cluster_with_heartbeat, error_of, exactly_once_app, run_app,
+    start_app, until,
 };
 
 fn up_to(end: usize) -> Vec<usize> {

@@ -7,14 +7,15 @@ mod results;
 
 use std::{collections::BTreeMap, ops::Range, time::UNIX_EPOCH};
 
-use crate::support::{
-    self, PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, exactly_once_app,
-    optimized_builder, skip_unreadable, start_app, write_timed,
-};
 use millstream::{
     Error, ErrorKind,
     prelude::*,
     replay::{Input, InputError, Row},
+};
+
+use crate::support::{
+    self, PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, exactly_once_app,
+    optimized_builder, skip_unreadable, start_app, write_timed,
 };
 
 const HISTORY: &str = "fraud-millstream-history-payments";

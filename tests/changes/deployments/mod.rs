@@ -9,12 +9,13 @@ mod returns;
 mod settings;
 mod simulator;
 
-use crate::support::site::{self, TestEnv, topology, write_window_counts};
 use millstream::{
     ErrorKind,
     cluster::{Cluster, Isolation},
     prelude::*,
 };
+
+use crate::support::site::{self, TestEnv, topology, write_window_counts};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 const MANIFEST: &str = "shop-millstream-manifest";

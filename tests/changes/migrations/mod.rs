@@ -9,8 +9,9 @@ mod rolling;
 
 use std::time::Duration;
 
-use crate::support::site::{self, TestEnv};
 use millstream::prelude::*;
+
+use crate::support::site::{self, TestEnv};
 
 /// A test configuration: a processing guarantee, and whether the topology uses `EventTime::ordered()`.
 #[derive(Clone, Copy, Debug)]

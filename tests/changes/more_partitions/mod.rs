@@ -8,12 +8,13 @@ mod scenario;
 
 use std::{collections::BTreeMap, sync::LazyLock, time::Instant};
 
-use crate::support::site::{self, HOUR, TestEnv, ago, topology};
 use millstream::{
     cluster::{Cluster, Isolation},
     prelude::*,
 };
 use scenario::INPUTS;
+
+use crate::support::site::{self, HOUR, TestEnv, ago, topology};
 
 static ORIGIN: LazyLock<i64> = LazyLock::new(|| ago(HOUR));
 
