@@ -294,6 +294,7 @@ fn unordered_single_partition_combinations_converge_to_the_model() {
 
 #[test]
 fn operators_added_to_tables_converge_to_the_model() {
+    // Seeds 326 and 334 fail if the clock of a newly ordered partition does not start at its partition time.
     combinations_pass(Mode::Backfill, 280..350);
 }
 
