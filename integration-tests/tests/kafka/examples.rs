@@ -17,10 +17,9 @@ fn with_connection(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
     own.chain(server.access().arguments()).collect()
 }
 
-fn run_word_count(guarantee: &[&str]) {
-    let server = KafkaServer::start(1).unwrap();
+fn run_word_count(server: &KafkaServer, guarantee: &[&str]) {
     let input = ["word_count", "--generate", "--repeat", "50"];
-    let arguments = word_count::Arguments::parse_from(with_connection(&server, &[&input, guarantee]));
+    let arguments = word_count::Arguments::parse_from(with_connection(server, &[&input, guarantee]));
     let counts = block_on(word_count::run(&arguments)).unwrap();
     assert_eq!(counts.get("the"), Some(&300));
     assert_eq!(counts.values().sum::<i64>(), 1_350);
@@ -31,13 +30,10 @@ fn run_word_count(guarantee: &[&str]) {
     );
 }
 
+// An example has fixed topic names, so only one of its tests can use the shared broker.
 #[test]
 fn words_are_counted_at_least_once() {
-    run_word_count(&[]);
-}
-
-fn run_fraud(guarantee: &[&str]) {
-    run_fraud_on(&KafkaServer::start(1).unwrap(), guarantee);
+    run_word_count(&KafkaServer::shared().unwrap(), &[]);
 }
 
 fn run_fraud_on(server: &KafkaServer, options: &[&str]) {
@@ -59,7 +55,7 @@ fn run_fraud_on(server: &KafkaServer, options: &[&str]) {
 
 #[test]
 fn fraud_is_detected_exactly_once() {
-    run_fraud(&["--exactly-once"]);
+    run_fraud_on(&KafkaServer::shared().unwrap(), &["--exactly-once"]);
 }
 
 /// Runs two more instances alongside the one that generates the input.
@@ -78,12 +74,12 @@ mod extended {
 
     #[test]
     fn words_are_counted_exactly_once() {
-        run_word_count(&["--exactly-once"]);
+        run_word_count(&KafkaServer::start(1).unwrap(), &["--exactly-once"]);
     }
 
     #[test]
     fn fraud_is_detected_at_least_once() {
-        run_fraud(&[]);
+        run_fraud_on(&KafkaServer::start(1).unwrap(), &[]);
     }
 
     fn fraud_in_a_classic_group(version: &str) {

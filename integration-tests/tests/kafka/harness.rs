@@ -68,17 +68,17 @@ fn an_open_transaction_is_seen_and_a_missing_topic_is_an_error() {
     assert!(observer.read_committed("missing").is_err());
 }
 
-#[test]
-fn paused_broker_stops_when_its_server_is_dropped() {
-    let mut cluster = JvmCluster::start(&ServerConfig::new(1)).unwrap();
-    let process = format!("/proc/{}", cluster.pids()[0]);
-    cluster.signal_broker(0, Signal::Pause).unwrap();
-    drop(cluster);
-    assert!(!std::path::Path::new(&process).exists());
-}
-
 mod extended {
     use super::*;
+
+    #[test]
+    fn paused_broker_stops_when_its_server_is_dropped() {
+        let mut cluster = JvmCluster::start(&ServerConfig::new(1)).unwrap();
+        let process = format!("/proc/{}", cluster.pids()[0]);
+        cluster.signal_broker(0, Signal::Pause).unwrap();
+        drop(cluster);
+        assert!(!std::path::Path::new(&process).exists());
+    }
 
     #[test]
     fn three_broker_cluster_survives_a_broker_restart() {

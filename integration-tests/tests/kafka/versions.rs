@@ -41,35 +41,6 @@ fn written(observer: &Observer) -> usize {
 }
 
 #[test]
-fn counts_continue_across_releases() {
-    let config = ServerConfig::new(1).property("group.streams.initial.rebalance.delay.ms", 0);
-    let mut server = KafkaServer::start_with(&config).unwrap();
-    let observer = server.observer().unwrap();
-    observer.create_topics(&["in", "out"], 3).unwrap();
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let releases = [None, Some(hours(1)), Some(hours(2)), None];
-    for (round, store_retention) in (1..).zip(releases) {
-        let running = runtime.block_on(app(&server, dir.path()).start(counting(store_retention)));
-        let running = running.unwrap();
-        let records = (0..KEYS).map(|n| NewRecord::new(format!("k{n}"), "x"));
-        observer.produce("in", &records.collect::<Vec<_>>()).unwrap();
-        until("every record is counted", || written(&observer) >= round * KEYS);
-        until("what was processed is deleted", || {
-            let kept = observer.watermarks("shop-keys-repartition").unwrap();
-            kept.iter().map(|(first, _)| *first).sum::<i64>() >= (round * KEYS) as i64
-        });
-        runtime.block_on(running.close(CloseOptions::default())).unwrap();
-        // The coordinator must reload the group by replaying its whole history.
-        server.stop_broker(0).unwrap();
-        server.start_broker(0).unwrap();
-    }
-    let counts = committed_counts(&observer, "out");
-    assert_eq!(counts.len(), KEYS);
-    assert!(counts.values().all(|counts| *counts == [1, 2, 3, 4]), "{counts:?}");
-}
-
-#[test]
 fn state_without_a_group_is_not_reused() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
@@ -89,4 +60,37 @@ fn state_without_a_group_is_not_reused() {
     groups.delete("shop", TIMEOUT).unwrap();
     let refused = runtime.block_on(app(&server, dir.path()).start(counting(None)));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::OffsetsLost);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn counts_continue_across_releases() {
+        let config = ServerConfig::new(1).property("group.streams.initial.rebalance.delay.ms", 0);
+        let mut server = KafkaServer::start_with(&config).unwrap();
+        let observer = server.observer().unwrap();
+        observer.create_topics(&["in", "out"], 3).unwrap();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let releases = [None, Some(hours(1)), Some(hours(2)), None];
+        for (round, store_retention) in (1..).zip(releases) {
+            let running = runtime.block_on(app(&server, dir.path()).start(counting(store_retention)));
+            let running = running.unwrap();
+            let records = (0..KEYS).map(|n| NewRecord::new(format!("k{n}"), "x"));
+            observer.produce("in", &records.collect::<Vec<_>>()).unwrap();
+            until("every record is counted", || written(&observer) >= round * KEYS);
+            until("what was processed is deleted", || {
+                let kept = observer.watermarks("shop-keys-repartition").unwrap();
+                kept.iter().map(|(first, _)| *first).sum::<i64>() >= (round * KEYS) as i64
+            });
+            runtime.block_on(running.close(CloseOptions::default())).unwrap();
+            // The coordinator must reload the group by replaying its whole history.
+            server.stop_broker(0).unwrap();
+            server.start_broker(0).unwrap();
+        }
+        let counts = committed_counts(&observer, "out");
+        assert_eq!(counts.len(), KEYS);
+        assert!(counts.values().all(|counts| *counts == [1, 2, 3, 4]), "{counts:?}");
+    }
 }

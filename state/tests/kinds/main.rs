@@ -16,8 +16,8 @@ use millstream_state::{StateEngine, StoreSpec, TaskDatabase, TaskState};
 use proptest::prelude::*;
 use support::{Changelog, Logged, STORE};
 
-/// The number of random step sequences per kind of store. `cargo xtask test --quick` omits RocksDB and runs fewer.
-const CASES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
+/// The number of random step sequences per kind of store in memory.
+const CASES: u32 = 60;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -235,26 +235,39 @@ fn check_on_disk<K: Kind>(kind: K, steps: &[Step]) {
     );
 }
 
+macro_rules! model_tests {
+    ($kind:expr, $cases:expr) => {
+        proptest! {
+            #![proptest_config(ProptestConfig::with_cases($cases))]
+            #[test]
+            fn in_memory_matches_model(steps in prop::collection::vec(step(), 1..120)) {
+                check_in_memory($kind, &steps);
+            }
+        }
+
+        #[cfg(feature = "rocksdb")]
+        proptest! {
+            #![proptest_config(ProptestConfig::with_cases($cases / 10))]
+            #[test]
+            fn on_disk_matches_model(steps in prop::collection::vec(step(), 1..120)) {
+                check_on_disk($kind, &steps);
+            }
+        }
+    };
+}
+
 macro_rules! models {
     ($($name:ident: $kind:expr;)*) => {
         $(mod $name {
             use super::*;
 
-            proptest! {
-                #![proptest_config(ProptestConfig::with_cases(CASES))]
-                #[test]
-                fn in_memory_matches_model(steps in prop::collection::vec(step(), 1..120)) {
-                    check_in_memory($kind, &steps);
-                }
-            }
+            model_tests!($kind, CASES);
 
             #[cfg(feature = "rocksdb")]
-            proptest! {
-                #![proptest_config(ProptestConfig::with_cases(20))]
-                #[test]
-                fn on_disk_matches_model(steps in prop::collection::vec(step(), 1..120)) {
-                    check_on_disk($kind, &steps);
-                }
+            mod extended {
+                use super::*;
+
+                model_tests!($kind, 5 * CASES);
             }
         })*
     };
@@ -276,7 +289,7 @@ models! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2 * CASES))]
+    #![proptest_config(ProptestConfig::with_cases(10 * CASES))]
     // An LRU store is always in memory and is restored after a restart, so there is no on-disk variant of this test.
     #[test]
     fn lru_matches_model(

@@ -49,17 +49,6 @@ fn count_flushes(application: &Path) -> usize {
 }
 
 #[test]
-fn writes_within_budget_are_not_flushed() {
-    for tasks in [1, 20, 200] {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
-        let states = open(&engine, tasks);
-        write(&states, 4 << 20);
-        assert_eq!(count_flushes(&dir.path().join("app")), 0, "{tasks} tasks");
-    }
-}
-
-#[test]
 fn idle_tasks_release_write_buffers() {
     let dir = tempfile::tempdir().unwrap();
     let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
@@ -75,6 +64,17 @@ fn idle_tasks_release_write_buffers() {
 
 mod extended {
     use super::*;
+
+    #[test]
+    fn writes_within_budget_are_not_flushed() {
+        for tasks in [1, 20, 200] {
+            let dir = tempfile::tempdir().unwrap();
+            let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
+            let states = open(&engine, tasks);
+            write(&states, 4 << 20);
+            assert_eq!(count_flushes(&dir.path().join("app")), 0, "{tasks} tasks");
+        }
+    }
 
     #[test]
     fn nearly_empty_memtables_are_not_flushed() {

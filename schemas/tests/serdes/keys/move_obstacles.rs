@@ -102,30 +102,6 @@ async fn a_store_without_a_changelog_stops_the_move_until_it_is_deleted() -> Out
 }
 
 #[tokio::test]
-async fn a_move_waits_until_the_previous_version_has_stopped() -> Outcome {
-    for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
-        let (cluster, [_, (_, avro)]) = (new_cluster(), Format::all());
-        let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
-        let start = |encoding: usize| {
-            let builder = instance(dirs[encoding].path()).group_protocol(protocol);
-            let builder = builder.session_timeout(seconds(6)).startup_timeout(seconds(3));
-            builder.start_on(cluster.clone(), counting(&avro.serde(encoding), |_, _, _| {}))
-        };
-        let previous = start(1).await?;
-        assert_eq!(count_clicks(&cluster, &avro, &previous).await?, [1]);
-        let error = start(0).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::TopologyChanged);
-        assert!(error.message().contains("still running"), "{error}");
-        assert_eq!(count_clicks(&cluster, &avro, &previous).await?, [2]);
-        let (app, closed) = tokio::join!(start(0), previous.close(CloseOptions::default()));
-        let app = closed.and(app)?;
-        assert_eq!(count_clicks(&cluster, &avro, &app).await?, [3]);
-        app.close(CloseOptions::default()).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test]
 async fn equal_keys_from_several_partitions_are_kept_until_they_can_be_merged() -> Outcome {
     let previous = PreviousVersion::release()?;
     let (cluster, dir, key) = (previous.snapshot.cluster(), previous.directory(false)?, Key { id: 99 });
@@ -147,4 +123,32 @@ async fn equal_keys_from_several_partitions_are_kept_until_they_can_be_merged() 
     app.until_running(seconds(120)).await?;
     assert_eq!(app.local(&app.store::<Key, i64>("counts")?)?.get(&key)?.value, Some(15));
     Ok(app.close(CloseOptions::default()).await?)
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_move_waits_until_the_previous_version_has_stopped() -> Outcome {
+        for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
+            let (cluster, [_, (_, avro)]) = (new_cluster(), Format::all());
+            let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
+            let start = |encoding: usize| {
+                let builder = instance(dirs[encoding].path()).group_protocol(protocol);
+                let builder = builder.session_timeout(seconds(6)).startup_timeout(seconds(3));
+                builder.start_on(cluster.clone(), counting(&avro.serde(encoding), |_, _, _| {}))
+            };
+            let previous = start(1).await?;
+            assert_eq!(count_clicks(&cluster, &avro, &previous).await?, [1]);
+            let error = start(0).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::TopologyChanged);
+            assert!(error.message().contains("still running"), "{error}");
+            assert_eq!(count_clicks(&cluster, &avro, &previous).await?, [2]);
+            let (app, closed) = tokio::join!(start(0), previous.close(CloseOptions::default()));
+            let app = closed.and(app)?;
+            assert_eq!(count_clicks(&cluster, &avro, &app).await?, [3]);
+            app.close(CloseOptions::default()).await?;
+        }
+        Ok(())
+    }
 }

@@ -248,30 +248,30 @@ fn run_random_steps(spec: &StoreSpec, seed: u64, budget: usize) -> Fixture {
     fixture
 }
 
-#[test]
-fn reads_match_sorted_map_across_commits_and_discards() {
-    for (seed, budget, interval_ms) in [
-        (1, 0, 1_000),
-        (2, 2_000, 100),
-        (3, 1 << 20, 1_000),
-        (4, 2_000, 100_000),
-        (5, 20_000, 1_000),
-        (6, 40_000, 100_000),
-    ] {
+/// Each case is a seed, a memory budget and a segment interval in milliseconds.
+fn assert_reads_match_with_chunks(cases: &[(u64, usize, i64)]) {
+    for &(seed, budget, interval_ms) in cases {
         let fixture = run_random_steps(&spec(interval_ms, true), seed, budget);
         // With short segments, the database also holds expired rows.
         assert!(interval_ms < 100_000 || fixture.raw_rows().len() < fixture.model.len() * 9 / 10);
     }
-    for (seed, budget) in [(7, 0), (8, 2_000)] {
-        let fixture = run_random_steps(&spec(1_000, false), seed, budget);
-        let written = fixture.raw_rows();
-        let mut stored = written
-            .iter()
-            .filter(|(key, _)| log::parse_key(key).is_none())
-            .peekable();
-        assert!(stored.peek().is_some());
-        assert!(stored.all(|(key, _)| is_valid_row_key(key)), "a row for each");
-    }
+}
+
+fn assert_reads_match_without_chunks(seed: u64, budget: usize) {
+    let fixture = run_random_steps(&spec(1_000, false), seed, budget);
+    let written = fixture.raw_rows();
+    let mut stored = written
+        .iter()
+        .filter(|(key, _)| log::parse_key(key).is_none())
+        .peekable();
+    assert!(stored.peek().is_some());
+    assert!(stored.all(|(key, _)| is_valid_row_key(key)), "a row for each");
+}
+
+#[test]
+fn reads_match_sorted_map_across_commits_and_discards() {
+    assert_reads_match_with_chunks(&[(2, 2_000, 100), (6, 40_000, 100_000)]);
+    assert_reads_match_without_chunks(7, 0);
 }
 
 /// Writes one 100-byte row per millisecond, and commits every 50 rows.
@@ -337,5 +337,19 @@ fn small_database_is_cached_on_opening() {
         let _opened = fixture.read_key("key 1", 0, 999);
         assert_eq!(fixture.read_key("key 7", 0, 999), (pages, 2));
         assert_eq!(fixture.read_key("key 7", 1_000, 1_100), (0, 0));
+    }
+}
+
+mod extended {
+    #[test]
+    fn reads_match_sorted_map_with_other_budgets() {
+        let cases = [
+            (1, 0, 1_000),
+            (3, 1 << 20, 1_000),
+            (4, 2_000, 100_000),
+            (5, 20_000, 1_000),
+        ];
+        super::assert_reads_match_with_chunks(&cases);
+        super::assert_reads_match_without_chunks(8, 2_000);
     }
 }

@@ -91,9 +91,8 @@ fn output_above_the_limit_is_rejected() {
     }
 }
 
-#[test]
-fn truncated_or_corrupt_input_never_panics() {
-    let input = text(5_000);
+fn assert_corruption_never_panics(input_bytes: usize) {
+    let input = text(input_bytes);
     for codec in ALL {
         let good = compressed(codec, &input);
         for end in 0..good.len() {
@@ -113,6 +112,11 @@ fn truncated_or_corrupt_input_never_panics() {
             }
         }
     }
+}
+
+#[test]
+fn truncated_or_corrupt_input_never_panics() {
+    assert_corruption_never_panics(500);
 }
 
 /// The vectors come from Kafka's Java client, librdkafka (unframed Snappy) and the `lz4` program.
@@ -159,5 +163,12 @@ fn every_zstd_frame_is_read_once_whatever_its_window_size() {
             Ok(b"hello hello hello hello hello hello\n".repeat(3)),
             "{windows:?}"
         );
+    }
+}
+
+mod extended {
+    #[test]
+    fn long_truncated_or_corrupt_input_never_panics() {
+        super::assert_corruption_never_panics(5_000);
     }
 }
