@@ -14,11 +14,11 @@ pub(crate) const FAULT_FEATURES: &str = "millstream-integration-tests/failpoints
 
 /// Features that need nothing but Rust, and are checked in every build.
 pub(crate) const RUST_FEATURES: &str = "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,\
-     millstream-examples/http,millstream-examples/schemas,millstream-schemas/avro,millstream-schemas/protobuf,\
-     millstream-examples-fraud/parquet,millstream-files/parquet";
+     millstream/msgpack,millstream-examples/http,millstream-examples/schemas,millstream-schemas/avro,\
+     millstream-schemas/protobuf,millstream-examples-fraud/files";
 
 /// Parquet with zstd, which compiles C.
-pub(crate) const ZSTD_FILES: &str = "millstream-files/zstd";
+pub(crate) const PARQUET_FEATURES: &str = "millstream-examples-fraud/parquet,millstream-files/zstd";
 
 /// Returns a command for the cargo that started xtask. It runs in the repository, with the shared target directory.
 pub(crate) fn cargo() -> Command {
@@ -44,7 +44,7 @@ pub(crate) fn cargo() -> Command {
 pub(crate) fn cargo_on_workspace(subcommand: &str) -> Command {
     let mut command = cargo();
     command.args([subcommand, "--profile", "release", "--locked", "--workspace"]);
-    command.args(["--features", RUST_FEATURES, "--features", ZSTD_FILES]);
+    command.args(["--features", RUST_FEATURES, "--features", PARQUET_FEATURES]);
     command
 }
 

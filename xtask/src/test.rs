@@ -20,7 +20,7 @@ pub(crate) struct Options {
     /// Run only the checks that need nothing but Rust.
     #[arg(long, conflicts_with = "all")]
     quick: bool,
-    /// Also run the steps that need further servers or much time.
+    /// Also test Parquet, the training example and the tools, and run the steps that need further servers or much time.
     #[arg(long)]
     all: bool,
     /// Run only these steps.
@@ -49,7 +49,7 @@ enum Step {
     Conformance,
     /// The examples in the documentation. They run during `tests` if that is selected too.
     DocTests,
-    /// Unit tests, simulation, RocksDB and the Redis adapter.
+    /// Unit tests, simulation and RocksDB.
     Tests,
     /// Broker tests again, with TLS, SASL and an authorizer.
     Secured,
@@ -98,6 +98,18 @@ const WORKSPACE_TESTS: [&str; 6] = [
     ":!connectors",
 ];
 
+/// The packages that only the full build includes. The engine depends on none of them.
+const FULL_BUILD_PACKAGES: [&str; 5] = [
+    "millstream-api",
+    "millstream-bench",
+    connectors::PACKAGE,
+    "millstream-examples-training",
+    "millstream-pipelines",
+];
+
+/// Git pathspecs that exclude the test files which only the full build includes.
+const FULL_BUILD_TESTS: [&str; 2] = [":!examples/training", ":!files/tests"];
+
 /// Arguments of `simulate`. The default tier runs the first seeds of each range.
 const SIMULATIONS: [&str; 6] = [
     "--seeds 1000",
@@ -117,20 +129,20 @@ pub(crate) fn run(options: &Options) -> Result {
         return Err("none of the steps in --only belongs to --quick".to_owned());
     }
     prerequisites::ensure_rust_components()?;
-    servers::ensure(&needs(&steps))?;
+    servers::ensure(&needs(&steps, options.is_full_build()))?;
     Progress::new("test").run(&steps, options.keep_going, |step| options.run(step))
 }
 
-fn needs(steps: &[Step]) -> Vec<Need> {
+fn needs(steps: &[Step], is_full_build: bool) -> Vec<Need> {
     let includes_any = |wanted: &[Step]| steps.iter().any(|step| wanted.contains(step));
     let mut needs = Vec::new();
     if steps.iter().any(|step| !QUICK.contains(step)) {
-        needs.extend([Need::Compiler, Need::Make, Need::Libclang, Need::Gssapi]);
+        needs.extend([Need::Compiler, Need::Make, Need::Libclang]);
+        needs.extend(is_full_build.then_some(Need::Gssapi));
     }
     if includes_any(&[Step::Brokers, Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
-    needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
     if includes_any(&[Step::Extended]) {
         needs.extend([Need::Kerberos, Need::Sqlite, Need::Python]);
     }
@@ -150,6 +162,12 @@ impl Options {
         steps
     }
 
+    /// Returns whether the steps build the whole workspace, with Parquet and Kerberos. All steps of a run share one
+    /// build, because other features would compile most crates again.
+    fn is_full_build(&self) -> bool {
+        self.all || self.only.iter().any(|step| *step > Step::Tests)
+    }
+
     fn run(&self, step: Step) -> Result {
         let build = || Build::of(&mut self.test_build());
         match step {
@@ -162,10 +180,7 @@ impl Options {
                 tests.args(["--skip", EXTENDED]);
                 self.run_and_prebuild(|| run::run(&mut tests), Step::Tests, &self.test_build())
             }
-            Step::Lints => {
-                let build = build()?;
-                build.deny_warnings().and(build.deny_unbuilt_tests(&WORKSPACE_TESTS))
-            }
+            Step::Lints => self.lints(&build()?),
             // Many cases are questionable topologies on purpose, so their warnings are shown only after a failure.
             Step::Conformance => run::capture_output(build()?.binary("conformance")?.arg(paths::root().join(CASES)))
                 .map(|summary| print!("{summary}")),
@@ -225,6 +240,14 @@ impl Options {
         }
     }
 
+    fn lints(&self, build: &Build) -> Result {
+        let mut tests = WORKSPACE_TESTS.to_vec();
+        if !self.is_full_build() {
+            tests.extend(FULL_BUILD_TESTS);
+        }
+        build.deny_warnings().and(build.deny_unbuilt_tests(&tests))
+    }
+
     fn features(&self) -> Result {
         Build::of(self.workspace("build").arg("--all-targets"))?.deny_warnings()?;
         let mut tests = self.workspace("test");
@@ -237,17 +260,16 @@ impl Options {
         Build::of(&mut tests).and_then(|build| build.deny_warnings().and(build.run_without_brokers()))
     }
 
-    /// Returns the cargo command that builds the default tier. It compiles with Clippy, so lints need no second build.
+    /// Returns the cargo command that builds the workspace for tests. It compiles with Clippy, so lints need no second build.
     fn workspace(&self, subcommand: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([subcommand, "--locked", "--workspace"]);
-        let features = [
-            RUST_FEATURES,
-            run::ZSTD_FILES,
-            FAULT_FEATURES,
-            connectors::DEFAULT_FEATURE,
-            "millstream-integration-tests/kerberos",
-        ];
+        let mut features = vec![RUST_FEATURES, FAULT_FEATURES];
+        if self.is_full_build() {
+            features.extend([run::PARQUET_FEATURES, "millstream-integration-tests/kerberos"]);
+        } else {
+            cargo.args(FULL_BUILD_PACKAGES.map(|package| format!("--exclude={package}")));
+        }
         cargo.args(["--features", &features.join(",")]);
         cargo.args(
             self.containers

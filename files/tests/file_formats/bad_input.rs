@@ -162,6 +162,12 @@ fn truncated_files_are_errors() {
     for length in 2..zipped.len() {
         assert_fails(folder.payments("p.csv.gz", &zipped[..length]), &["p.csv.gz", "export"]);
     }
+}
+
+#[cfg(feature = "parquet")]
+#[test]
+fn truncated_parquet_file_is_an_error() {
+    let folder = Folder::new();
     write(millstream_files::FileOutput::create(folder.path("p.parquet")), [1, 2]).unwrap();
     let parquet = std::fs::read(folder.path("p.parquet")).unwrap();
     assert_fails(

@@ -23,6 +23,7 @@ mod extended {
         super::decode("file-csv", "f.csv");
     }
 
+    #[cfg(feature = "parquet")]
     #[test]
     fn parquet_decoder_survives_corruption() {
         super::decode("file-parquet", "f.parquet");

@@ -8,9 +8,12 @@ mod dialects;
 mod fuzz;
 #[cfg(feature = "zstd")]
 mod other_tools;
+#[cfg(feature = "parquet")]
 mod outputs;
+#[cfg(feature = "parquet")]
 mod parquet_types;
 mod properties;
+#[cfg(feature = "parquet")]
 mod replays;
 mod several_files;
 mod support;

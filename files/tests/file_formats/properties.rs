@@ -4,6 +4,14 @@ use proptest::{prelude::*, sample::select, test_runner::RngSeed};
 
 use crate::support::*;
 
+const OUTPUTS: &[&str] = &[
+    "o.csv",
+    "o.tsv",
+    "o.jsonl",
+    #[cfg(feature = "parquet")]
+    "o.parquet",
+];
+
 fn config() -> ProptestConfig {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     ProptestConfig {
@@ -81,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn written_rows_are_read_back(payments in payments(), name in select(&["o.csv", "o.tsv", "o.jsonl", "o.parquet"][..])) {
+    fn written_rows_are_read_back(payments in payments(), name in select(OUTPUTS)) {
         let folder = Folder::new();
         write(FileOutput::create(folder.path(name)).allow_formulas(), payments.clone()).unwrap();
         prop_assert_eq!(values(FileInput::<Payment>::open(folder.path(name)).time(|p| p.at)), payments);

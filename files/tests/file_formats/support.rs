@@ -39,10 +39,12 @@ impl Folder {
         FileInput::<Payment>::open(self.file(name, content)).time(|payment| payment.at)
     }
 
+    #[cfg(feature = "parquet")]
     pub(crate) fn text(&self, name: &str) -> String {
         std::fs::read_to_string(self.path(name)).unwrap()
     }
 
+    #[cfg(feature = "parquet")]
     pub(crate) fn names(&self) -> Vec<String> {
         let entries = std::fs::read_dir(self.0.path()).unwrap();
         entries
