@@ -83,6 +83,8 @@ pub(crate) fn cargo_on_all(subcommand: &str) -> Command {
 /// Returns a command that builds and runs a package's program with these features. Further arguments go to the program.
 pub(crate) fn program(package: &str, name: &str, features: &[&str]) -> Command {
     let mut command = cargo_on("run", package);
+    // Debug assertions lengthen the first build. The tests run the same code with them.
+    default_env(&mut command, "CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "false");
     command.args(["--bin", name]);
     command.args(features.iter().flat_map(|feature| ["--features", feature]));
     command.arg("--");
