@@ -249,7 +249,7 @@ fn run_random_steps(spec: &StoreSpec, seed: u64, budget: usize) -> Fixture {
 }
 
 /// Each case is a seed, a memory budget and a segment interval in milliseconds.
-fn assert_reads_match_with_chunks(cases: &[(u64, usize, i64)]) {
+fn assert_reads_match_with_logging(cases: &[(u64, usize, i64)]) {
     for &(seed, budget, interval_ms) in cases {
         let fixture = run_random_steps(&spec(interval_ms, true), seed, budget);
         // With short segments, the database also holds expired rows.
@@ -257,7 +257,7 @@ fn assert_reads_match_with_chunks(cases: &[(u64, usize, i64)]) {
     }
 }
 
-fn assert_reads_match_without_chunks(seed: u64, budget: usize) {
+fn assert_reads_match_without_logging(seed: u64, budget: usize) {
     let fixture = run_random_steps(&spec(1_000, false), seed, budget);
     let written = fixture.raw_rows();
     let mut stored = written
@@ -270,8 +270,8 @@ fn assert_reads_match_without_chunks(seed: u64, budget: usize) {
 
 #[test]
 fn reads_match_sorted_map_across_commits_and_discards() {
-    assert_reads_match_with_chunks(&[(2, 2_000, 100), (6, 40_000, 100_000)]);
-    assert_reads_match_without_chunks(7, 0);
+    assert_reads_match_with_logging(&[(2, 2_000, 100), (6, 40_000, 100_000)]);
+    assert_reads_match_without_logging(7, 0);
 }
 
 /// Writes one 100-byte row per millisecond, and commits every 50 rows.
@@ -349,7 +349,7 @@ mod extended {
             (4, 2_000, 100_000),
             (5, 20_000, 1_000),
         ];
-        super::assert_reads_match_with_chunks(&cases);
-        super::assert_reads_match_without_chunks(8, 2_000);
+        super::assert_reads_match_with_logging(&cases);
+        super::assert_reads_match_without_logging(8, 2_000);
     }
 }
