@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use millstream_integration_tests::chaos::{
-    ChaosEnv, ChaosResult, Outcome, RunInfo, Scenario, format_report, format_table, fraction_that_fits,
+    ChaosEnv, ChaosResult, Outcome, RunInfo, Scenario, check_markers, format_report, format_table, fraction_that_fits,
     write_between_markers,
 };
 use millstream_integration_tests::kafka::KAFKA_VERSION;
@@ -126,6 +126,7 @@ fn run(options: &Options) -> ChaosResult<bool> {
         return Err("--mutants needs the feature `mutants`".into());
     }
     let scenarios = select_scenarios(&options.scenarios)?;
+    options.write.as_deref().map(check_markers).transpose()?;
     let limit = Duration::from_secs(60 * options.minutes);
     let fraction = fraction_that_fits(&scenarios, limit);
     let planned = |scenario: &Scenario| options.count.unwrap_or_else(|| scenario.count_at(fraction)).max(1);

@@ -18,7 +18,7 @@ mod world;
 
 use std::time::Duration;
 
-pub use report::{Outcome, RunInfo, format_report, format_table, write_between_markers};
+pub use report::{Outcome, RunInfo, check_markers, format_report, format_table, write_between_markers};
 pub use scene::{TestApp, TestAppOptions};
 pub use world::ChaosEnv;
 

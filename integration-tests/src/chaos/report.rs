@@ -220,10 +220,23 @@ const END: &str = "<!-- chaos:end -->";
 /// # Errors
 /// When the file cannot be read or written, or has no markers.
 pub fn write_between_markers(file: &Path, text: &str) -> ChaosResult {
-    let old = std::fs::read_to_string(file).map_err(|error| format!("reading {}: {error}", file.display()))?;
-    let new = splice(&old, text).ok_or_else(|| format!("{} lacks the markers {BEGIN} and {END}", file.display()))?;
+    let new = spliced_file(file, text)?;
     std::fs::write(file, new).map_err(|error| format!("writing {}: {error}", file.display()))?;
     Ok(())
+}
+
+/// Checks the file for [`write_between_markers`], so that a wrong path is reported before a long run.
+///
+/// # Errors
+/// When the file cannot be read, or has no markers.
+pub fn check_markers(file: &Path) -> ChaosResult {
+    spliced_file(file, "").map(drop)
+}
+
+fn spliced_file(file: &Path, text: &str) -> ChaosResult<String> {
+    let (name, advice) = (file.display(), format!("name a file that contains {BEGIN} and {END}"));
+    let old = std::fs::read_to_string(file).map_err(|error| format!("reading {name}: {error}; {advice}"))?;
+    Ok(splice(&old, text).ok_or_else(|| format!("{name} lacks the markers; {advice}"))?)
 }
 
 fn splice(old: &str, text: &str) -> Option<String> {
@@ -253,6 +266,19 @@ mod tests {
         assert_eq!(new, format!("a\n{BEGIN}\n\nnew\n\n{END}\nz\n"));
         assert_eq!(splice(&new, "new\n").unwrap(), new);
         assert_eq!(splice("no marks", "new"), None);
+    }
+
+    #[test]
+    fn a_missing_file_or_one_without_markers_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("results.md");
+        assert!(check_markers(&file).unwrap_err().to_string().contains(BEGIN));
+        std::fs::write(&file, "text").unwrap();
+        assert!(check_markers(&file).unwrap_err().to_string().contains("lacks"));
+        let marked = format!("{BEGIN}old{END}");
+        std::fs::write(&file, &marked).unwrap();
+        check_markers(&file).unwrap();
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), marked);
     }
 
     #[test]
