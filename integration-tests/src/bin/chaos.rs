@@ -121,7 +121,7 @@ fn run(options: &Options) -> ChaosResult<bool> {
     let app = std::env::current_exe()?.with_file_name("counting-app");
     if options.mutants {
         #[cfg(feature = "mutants")]
-        return detects_mutants(&mut ChaosEnv::start(&app, options.seed)?, &options.scenarios);
+        return detects_mutants(&app, options);
         #[cfg(not(feature = "mutants"))]
         return Err("--mutants needs the feature `mutants`".into());
     }
@@ -213,16 +213,35 @@ fn run_info(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunInfo 
     }
 }
 
+/// Returns the mutation tests of the named scenarios. An empty selection is an error, because it would pass.
+#[cfg(feature = "mutants")]
+fn select_mutations(names: &[String]) -> ChaosResult<Vec<&'static Mutation>> {
+    let scenarios = select_scenarios(names)?;
+    let wanted = |mutation: &&Mutation| scenarios.iter().any(|scenario| scenario.id == mutation.scenario);
+    let selected: Vec<_> = MUTATIONS.iter().filter(wanted).collect();
+    if selected.is_empty() {
+        let names = names.join(", ");
+        return Err(
+            format!("no mutation test uses {names}; `--mutants --list` shows the scenarios that have one").into(),
+        );
+    }
+    Ok(selected)
+}
+
 /// Checks that each injected bug makes its scenario fail, and that the scenario passes without the bug.
 #[cfg(feature = "mutants")]
-fn detects_mutants(env: &mut ChaosEnv, scenarios: &[String]) -> ChaosResult<bool> {
+fn detects_mutants(app: &Path, options: &Options) -> ChaosResult<bool> {
+    let selected = select_mutations(&options.scenarios)?;
+    if options.list {
+        for mutation in selected {
+            println!("{:<4} {}", mutation.scenario, mutation.mutant);
+        }
+        return Ok(true);
+    }
+    let mut env = ChaosEnv::start(app, options.seed)?;
     let begin = Instant::now();
     let mut all = true;
     let mut controls = Vec::new();
-    let wanted = |mutation: &&Mutation| {
-        scenarios.is_empty() || scenarios.iter().any(|r| r.eq_ignore_ascii_case(mutation.scenario))
-    };
-    let selected: Vec<&Mutation> = MUTATIONS.iter().filter(wanted).collect();
     for (index, mutation) in selected.iter().enumerate() {
         let Mutation {
             mutant,
@@ -243,7 +262,7 @@ fn detects_mutants(env: &mut ChaosEnv, scenarios: &[String]) -> ChaosResult<bool
             env.use_librdkafka();
         }
         if !controls.contains(&(id, first, count)) {
-            let outcome = scenario.run_from(env, first, count);
+            let outcome = scenario.run_from(&mut env, first, count);
             let violation = outcome.violations.first();
             match violation {
                 None => println!("{id} from {first}, {count} times, without a bug: passed"),
@@ -254,7 +273,7 @@ fn detects_mutants(env: &mut ChaosEnv, scenarios: &[String]) -> ChaosResult<bool
         }
         env.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
         let detected = (1..=attempts).find_map(|attempt| {
-            let outcome = scenario.run_from(env, first, count);
+            let outcome = scenario.run_from(&mut env, first, count);
             if let (None, Some(error)) = (outcome.app_violation(), outcome.violations.first()) {
                 println!("  {mutant}: harness error in attempt {attempt}: {error}");
             }

@@ -83,6 +83,10 @@ fn combinations(options: &Options) -> bool {
             .is_none_or(|name| Mode::from_str(name, false) == Ok(*mode))
     };
     let modes = Mode::ALL.into_iter().filter(is_chosen);
+    if options.mutants && modes.clone().all(|mode| mode.mutants().is_empty()) {
+        println!("FAILED: this mode has no injected bugs; omit --mode to run the modes that have some");
+        return false;
+    }
     modes.filter(|mode| !passes(*mode)).count() == 0
 }
 

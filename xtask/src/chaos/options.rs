@@ -35,7 +35,7 @@ pub(crate) struct Options {
     /// Write the table between the markers of this file. For a full run, xtask defaults to `chaos-results.md`.
     #[arg(long)]
     pub(crate) write: Option<PathBuf>,
-    /// List the scenarios with their estimated durations, and exit.
+    /// List the scenarios with their estimated durations, or with --mutants the injected bugs, and exit.
     #[arg(long)]
     pub(crate) list: bool,
     /// Run mutation tests: each scenario must pass without its injected bug and fail with it.

@@ -96,7 +96,7 @@ impl Mode {
     }
 
     /// Returns the injected bugs that the mode's seeds must detect.
-    fn mutants(self) -> &'static [&'static str] {
+    pub fn mutants(self) -> &'static [&'static str] {
         match self {
             Self::Ordered => &[
                 "PromisePassesDueWork",
