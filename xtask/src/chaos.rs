@@ -8,12 +8,18 @@ pub(crate) use options::Options;
 /// The file with the results of the last full run.
 const RESULTS: &str = "integration-tests/chaos-results.md";
 
+/// Each mutation test fixes its own faults and client, and produces no table.
+const UNUSED_BY_MUTANTS: &str = "--minutes --count --classic --librdkafka --history --table --write";
+
 pub(crate) fn run(options: &Options) -> Result {
+    if options.mutants {
+        run::warn_of_unused_options("--mutants", UNUSED_BY_MUTANTS);
+    }
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
     run::run(&mut cargo_for_faults(&["chaos", "counting-app"]))?;
     let mut chaos = built_program("chaos");
     let is_full = options.scenarios.is_empty() && options.count.is_none() && !options.classic && !options.librdkafka;
-    if is_full && options.write.is_none() {
+    if is_full && !options.mutants && options.write.is_none() {
         chaos.args(["--write", RESULTS]);
     }
     run::run(chaos.args(run::task_arguments()))

@@ -77,7 +77,7 @@ fn main() -> ExitCode {
         Task::Bench(options) => bench::run(&options),
         Task::Book => book::run(),
         Task::Tidy => tidy::run(),
-        Task::Simulate(_) => simulate::run(),
+        Task::Simulate(options) => simulate::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Mutants(options) => simulate::mutants(&options),
         Task::Broker(options) => broker::run(&options),

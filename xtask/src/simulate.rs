@@ -6,6 +6,9 @@ use clap::Args;
 use crate::run::{self, Result, built_program, cargo_for_faults};
 pub(crate) use options::Options;
 
+/// Mutation tests search a range of seeds for each bug, so they take no option for a single seed or a batch.
+const UNUSED_BY_MUTANTS: &str = "--event-time --plan --threads --keep-going --trace --history";
+
 /// Options of `mutants`.
 #[derive(Args)]
 pub(crate) struct MutantOptions {
@@ -27,7 +30,10 @@ pub(crate) fn mutants(options: &MutantOptions) -> Result {
     run::run(&mut simulate)
 }
 
-pub(crate) fn run() -> Result {
+pub(crate) fn run(options: &Options) -> Result {
+    if options.mutants {
+        run::warn_of_unused_options("--mutants", UNUSED_BY_MUTANTS);
+    }
     run::run(&mut cargo_for_faults(&["simulate"]))?;
     // `--history` is relative to the user's directory.
     run::run(built_program("simulate").current_dir(".").args(run::task_arguments()))
