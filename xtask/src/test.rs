@@ -108,7 +108,13 @@ const FULL_BUILD_PACKAGES: [&str; 5] = [
 ];
 
 /// Git pathspecs that exclude the test files which only the full build includes.
-const FULL_BUILD_TESTS: [&str; 2] = [":!examples/training", ":!files/tests"];
+const FULL_BUILD_TESTS: [&str; 5] = [
+    ":!examples/training",
+    ":!files/tests/file_formats/other_tools.rs",
+    ":!files/tests/file_formats/outputs.rs",
+    ":!files/tests/file_formats/parquet_types.rs",
+    ":!files/tests/file_formats/replays.rs",
+];
 
 /// Arguments of `simulate`. The default tier runs the first seeds of each range.
 const SIMULATIONS: [&str; 6] = [
