@@ -225,6 +225,13 @@ fn select_mutations(names: &[String]) -> ChaosResult<Vec<&'static Mutation>> {
             format!("no mutation test uses {names}; `--mutants --list` shows the scenarios that have one").into(),
         );
     }
+    if !names.is_empty() {
+        for Scenario { id, .. } in &scenarios {
+            if selected.iter().all(|mutation| mutation.scenario != *id) {
+                println!("warning: {id} is skipped, because no mutation test uses it");
+            }
+        }
+    }
     Ok(selected)
 }
 
@@ -333,7 +340,7 @@ fn run_all(
             .skip(1)
             .map(|r| r.estimate(options.count.unwrap_or_else(|| r.count_at(fraction))));
         println!(
-            "    {} of {} rows, {:.1} min so far, about {:.1} min to go",
+            "    {} of {} scenarios, {:.1} min so far, about {:.1} min to go",
             index + 1,
             scenarios.len(),
             minutes(begin.elapsed()),
