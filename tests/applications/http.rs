@@ -37,6 +37,11 @@ pub(crate) async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
 
 /// Serves the HTTP interface of an instance, and waits until the port is open.
 pub(crate) async fn serve(app: &KafkaStreams, port: u16) {
+    // Otherwise the spawned service would fail unnoticed, and another one would receive the test's requests.
+    assert!(
+        TcpStream::connect(("127.0.0.1", port)).await.is_err(),
+        "port {port} is in use"
+    );
     tokio::spawn(HttpService::new(app.handle()).serve(port));
     until_listening(port).await;
 }
@@ -46,9 +51,9 @@ async fn until_listening(port: u16) {
     until("the port is open", is_open).await;
 }
 
+/// Returns a different port on each call. Binding to port 0 and closing the socket can return the same port twice.
 pub(crate) fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
+    millstream_test_broker::free_ports(1).unwrap()[0]
 }
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {

@@ -37,12 +37,7 @@ async fn start_error(port: u16, guarantee: ProcessingGuarantee, startup_limit: D
 
 #[tokio::test]
 async fn unreachable_broker_fails_start() {
-    // Bind and release a port, so that nothing listens on it.
-    let port = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let port = millstream_test_broker::free_ports(1).unwrap()[0];
     let error = start_error(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
     let address = format!("127.0.0.1:{port}");
     assert_error_mentions(

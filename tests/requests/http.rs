@@ -44,9 +44,7 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
         .requester::<String, Payment, Payment>(REQUESTS, REPLIES)
         .unwrap();
     let service = HttpService::new(starting.handle()).requests(client.max_pending(1).timeout(seconds(30)));
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    drop(listener);
+    let port = millstream_test_broker::free_ports(1).unwrap()[0];
     tokio::spawn(service.max_request_bytes(100).serve(port));
     let app = starting.start_on(cluster, builder.build().unwrap()).await.unwrap();
 

@@ -59,13 +59,13 @@ async fn metrics_show_a_backlog_an_outage_and_the_recovery() {
 #[cfg(feature = "http")]
 #[tokio::test(flavor = "multi_thread")]
 async fn status_for_the_web_ui_has_each_split_and_partition() {
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{SocketAddr, TcpStream};
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     let env = TestEnv::new();
     let (app, ..) = start(&env).await;
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = SocketAddr::from(([127, 0, 0, 1], crate::http::free_port()));
     tokio::spawn(millstream::http::HttpService::new(app.handle()).serve_at(address));
     until("the port is open", || TcpStream::connect(address).is_ok()).await;
     let (mut socket, mut response) = (tokio::net::TcpStream::connect(address).await.unwrap(), String::new());

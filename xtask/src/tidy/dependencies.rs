@@ -31,6 +31,7 @@ const ALLOWED: [(&str, &[&str]); 16] = [
             "millstream-cluster",
             "millstream-kafka",
             "millstream-memory",
+            "millstream-test-broker",
         ],
     ),
     (

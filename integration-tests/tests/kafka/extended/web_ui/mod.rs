@@ -3,13 +3,14 @@ mod browser;
 mod restoration;
 
 use std::{
-    net::TcpListener,
+    net::SocketAddr,
     sync::{Arc, RwLock, mpsc},
     time::Duration,
 };
 
 use millstream::{http::HttpService, prelude::*};
 use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
+use millstream_test_broker::free_ports;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -57,7 +58,7 @@ struct Instance {
 }
 
 fn start(runtime: &Runtime, server: &KafkaServer) -> Instance {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
     let (state, gate, http) = (tempfile::tempdir().unwrap(), Arc::default(), Runtime::new().unwrap());
     let builder = server
         .access()

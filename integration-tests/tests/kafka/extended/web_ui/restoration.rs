@@ -1,11 +1,12 @@
 //! A restoration in the web UI, in a topology with a global table, a foreign-key join and a cycle.
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 
 use millstream::{
     cluster::{Cluster, Producer, ProducerConfig, ProducerRecord},
     http::HttpService,
     prelude::*,
 };
+use millstream_test_broker::free_ports;
 use tokio::runtime::Runtime;
 
 use super::{Browser, check_layout};
@@ -70,7 +71,7 @@ fn page_shows_restoration_progress_and_input_lag() {
 
     let mut blocker = block_changelog(&cluster);
     let (app, _state) = start(40);
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
     runtime.spawn(HttpService::new(app.handle()).serve(address.port()));
     until("the port is open", || TcpStream::connect(address).is_ok());
     let mut browser = Browser::open(&format!("http://{address}/"));
