@@ -67,7 +67,12 @@ const MUTATIONS: [Mutation; 15] = [
         recovery_bound: Duration::from_secs(8),
         ..mutation("FencedIsRetried", "R10", 1, 1)
     },
-    mutation("UnknownIsCommitted", "R21", 1, 1),
+    // Detection depends on timing. An instance that processed records during the lost commit aborts that work and
+    // reopens its tasks, which can hide the bug. This is common on a busy host.
+    Mutation {
+        attempts: 5,
+        ..mutation("UnknownIsCommitted", "R21", 1, 1)
+    },
     // This test needs librdkafka. The native client gets a new epoch per transaction (KIP-890), which hides the bug.
     Mutation {
         librdkafka: true,
