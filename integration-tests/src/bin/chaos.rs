@@ -67,12 +67,8 @@ const MUTATIONS: [Mutation; 15] = [
         recovery_bound: Duration::from_secs(8),
         ..mutation("FencedIsRetried", "R10", 1, 1)
     },
-    // Detection depends on timing. An instance that processed records during the lost commit aborts that work and
-    // reopens its tasks, which can hide the bug. This is common on a busy host.
-    Mutation {
-        attempts: 5,
-        ..mutation("UnknownIsCommitted", "R21", 1, 1)
-    },
+    // Variant 5 loses a commit that no abort follows. An abort could repair the effect of the bug.
+    mutation("UnknownIsCommitted", "R21", 5, 1),
     // This test needs librdkafka. The native client gets a new epoch per transaction (KIP-890), which hides the bug.
     Mutation {
         librdkafka: true,

@@ -59,12 +59,15 @@ fn await_match(armed: &RuleGuard, otherwise: &str) -> ChaosResult {
     }
 }
 
+/// Turns a response into the error `UNKNOWN_MEMBER_ID`.
+const UNKNOWN_MEMBER: Action = Action::Rewrite(25);
+
 /// Makes an instance abort its transaction, by failing its offset commit. Returns once it has a new producer.
 fn abort_once(s: &mut Execution<'_>, app: &TestApp, index: usize) -> ChaosResult {
-    let (client, unknown_member) = (app.client(index), Action::Rewrite(25));
+    let client = app.client(index);
     let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
     let renewed = s.env.proxy.arm(renewed);
-    let rejected = Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, unknown_member).client(&client);
+    let rejected = Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, UNKNOWN_MEMBER).client(&client);
     let rejected = s.env.proxy.arm(rejected);
     await_match(&rejected, NO_OFFSETS_MESSAGE)?;
     await_match(&renewed, "nothing was aborted")?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::super::{ApplicationFailure, ChaosResult, Execution, Scenario, TestAppOptions};
-use super::{MATCH_LIMIT, abort_once, await_match, kill_and_restart, used_apis};
+use super::{MATCH_LIMIT, NO_OFFSETS_MESSAGE, UNKNOWN_MEMBER, abort_once, await_match, kill_and_restart, used_apis};
 use crate::proxy::{Action, NetworkPartition, Rule, Side, SlowLink, api};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -87,12 +87,16 @@ fn end_txn_lost(s: &mut Execution<'_>) -> ChaosResult {
                 std::thread::sleep(BEYOND_TRANSACTION_TIMEOUT);
                 Ok(())
             }
-            1 | 5 => {
+            1 => {
                 s.outcome.variant("commit request lost until the abort");
                 let armed = s.env.proxy.arm(end(Side::Request).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
                 std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
                 Ok(())
+            }
+            5 => {
+                s.outcome.variant("first commit request after an abort lost");
+                lose_commit_after_abort(s, &client)
             }
             _ => {
                 // The client aborts with `InitProducerId`: a new epoch makes the coordinator abort the old transaction.
@@ -104,6 +108,27 @@ fn end_txn_lost(s: &mut Execution<'_>) -> ChaosResult {
             }
         }
     })
+}
+
+/// Loses one commit during which the instance processes no records: the first commit after an abort.
+///
+/// Work during a lost commit is aborted, and the tasks then resume from the group's committed offsets. If the lost
+/// transaction changed no store, that also repairs a wrong decision about its outcome. Here no such abort follows.
+fn lose_commit_after_abort(s: &Execution<'_>, client: &str) -> ChaosResult {
+    let arm = |rule: Rule| s.env.proxy.arm(rule.client(client));
+    let renewal = |delay| arm(Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(delay)));
+    // The delay leaves time to arm the next rule before the instance can commit again.
+    let aborted = renewal(Duration::from_secs(1));
+    let rejected = arm(Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, UNKNOWN_MEMBER));
+    await_match(&rejected, NO_OFFSETS_MESSAGE)?;
+    await_match(&aborted, "nothing was aborted")?;
+    let commits = Rule::new(api::END_TXN, Side::Request, Action::Cut).commits(true);
+    let lost = arm(commits.times(u64::MAX));
+    await_match(&lost, "no commit was seen")?;
+    if !renewal(Duration::ZERO).wait_matched(1, ABANDON_LIMIT) {
+        return Err(ApplicationFailure("the client did not abandon its commit".into()).into());
+    }
+    Ok(())
 }
 
 /// The proxy holds the commit of transaction 1 and closes its connection. The client either retries successfully or
