@@ -31,14 +31,13 @@ const ALLOWED: [(&str, &[&str]); 16] = [
             "millstream-cluster",
             "millstream-kafka",
             "millstream-memory",
-            "millstream-test-broker",
         ],
     ),
     (
         "millstream-cli",
         &["millstream", "millstream-files", "millstream-schemas"],
     ),
-    ("millstream-connectors", &["millstream", "millstream-test-broker"]),
+    ("millstream-connectors", &["millstream"]),
     ("millstream-files", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
     ("millstream-examples-common", &["millstream"]),
@@ -46,7 +45,7 @@ const ALLOWED: [(&str, &[&str]); 16] = [
         "millstream-examples-fraud",
         &["millstream", "millstream-examples-common", "millstream-files"],
     ),
-    ("millstream-test-broker", &[]),
+    (TEST_BROKER, &[]),
     ("xtask", &[]),
 ];
 /// The libraries, which unlisted crates may depend on.
@@ -65,8 +64,10 @@ const TEST_TARGETS: [&str; 6] = [
     "millstream-examples-common",
     "millstream-examples-fraud",
     "millstream-integration-tests",
-    "millstream-test-broker",
+    TEST_BROKER,
 ];
+/// The test broker, which every crate may have as a dev-dependency.
+const TEST_BROKER: &str = "millstream-test-broker";
 /// The librdkafka crates, which the state and DSL crates must not depend on.
 const CLIENTS: [&str; 2] = ["rdkafka", "rdkafka-sys"];
 
@@ -84,7 +85,8 @@ fn findings(metadata: &Value) -> Vec<Finding> {
         let name = package["name"].as_str().unwrap_or_default();
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let other = dependency["name"].as_str().unwrap_or_default();
-            if workspace_crates.contains(&other) && other != name && !may_use(name, other) {
+            let is_allowed = may_use(name, other) || (other == TEST_BROKER && dependency["kind"] == "dev");
+            if workspace_crates.contains(&other) && other != name && !is_allowed {
                 findings.push(format!("Cargo.toml of {name}: must not depend on {other}"));
             }
             if CLIENTS.contains(&other) && matches!(name, "millstream-state" | "millstream-dsl") {
@@ -111,6 +113,18 @@ mod tests {
 
     fn package(name: &str, dependencies: &[&str]) -> Value {
         json!({"name": name, "dependencies": dependencies.iter().map(|d| json!({"name": d})).collect::<Vec<_>>()})
+    }
+
+    #[test]
+    fn a_library_may_use_the_test_broker_only_in_its_tests() {
+        let with_kind = |kind: Option<&str>| {
+            let dependency = json!({"name": TEST_BROKER, "kind": kind});
+            let library = json!({"name": "millstream", "dependencies": [dependency]});
+            findings(&json!({"packages": [library, package(TEST_BROKER, &[])]}))
+        };
+        assert_eq!(with_kind(Some("dev")).len(), 0);
+        assert_eq!(with_kind(None).len(), 1);
+        assert_eq!(with_kind(Some("build")).len(), 1);
     }
 
     #[test]
