@@ -59,20 +59,14 @@ async fn metrics_show_a_backlog_an_outage_and_the_recovery() {
 #[cfg(feature = "http")]
 #[tokio::test(flavor = "multi_thread")]
 async fn status_for_the_web_ui_has_each_split_and_partition() {
-    use std::net::{SocketAddr, TcpStream};
-
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use crate::http::{free_port, get, serve};
 
     let env = TestEnv::new();
     let (app, ..) = start(&env).await;
-    let address = SocketAddr::from(([127, 0, 0, 1], crate::http::free_port()));
-    tokio::spawn(millstream::http::HttpService::new(app.handle()).serve_at(address));
-    until("the port is open", || TcpStream::connect(address).is_ok()).await;
-    let (mut socket, mut response) = (tokio::net::TcpStream::connect(address).await.unwrap(), String::new());
-    let request = b"GET /status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    socket.write_all(request).await.unwrap();
-    socket.read_to_string(&mut response).await.unwrap();
-    let status: serde_json::Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+    let port = free_port();
+    serve(&app, port).await;
+    let (_, body) = get(port, "/status", "").await;
+    let status: serde_json::Value = serde_json::from_str(&body).unwrap();
     let (source, sink) = (&status["connectors"][0], &status["connectors"][1]);
     assert!(source["system"] == "a test broker" && source["lag"] == 3, "{source}");
     assert!(
