@@ -197,7 +197,7 @@ pub fn format_report(info: &RunInfo, outcomes: &[Outcome]) -> String {
     let violations: usize = outcomes.iter().map(|o| o.violations.len()).sum();
     let mut text = format!(
         "`{}`: {:.0} minutes, {:.1} % of the full counts.\n{}\n\n\
-         **{} rows, {injected} faults, {compared} results compared, {violations} violations.**\n\n{}",
+         **{} scenarios, {injected} faults, {compared} results compared, {violations} violations.**\n\n{}",
         info.command,
         info.took.as_secs_f64() / 60.0,
         info.percent,
@@ -291,7 +291,7 @@ mod tests {
         };
         let text = format_report(&info, &[outcome(&[]), outcome(&["it broke"])]);
         assert!(
-            text.contains("2 rows, 4 faults, 60 results compared, 1 violations"),
+            text.contains("2 scenarios, 4 faults, 60 results compared, 1 violations"),
             "{text}"
         );
         assert!(

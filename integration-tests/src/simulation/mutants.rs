@@ -102,7 +102,7 @@ pub fn detects_all(seeds: &Range<u64>) -> bool {
     for suite in super::operators::SUITES {
         all &= suite.detects_all(seeds);
     }
-    println!("{:<26} {:<5}", "spoiled history", "found");
+    println!("{:<26} {:<5}", "corrupted history", "found");
     for tampering in Tampering::ALL {
         let found = detects_tampering(tampering, seeds);
         println!(
