@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::super::scene::TestApp;
 use super::super::{ApplicationFailure, polling::wait_until};
 use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
-use super::{NO_OFFSETS_MESSAGE, await_match, count_lines, restart, stop};
+use super::{NO_OFFSETS_MESSAGE, await_match, count_lines, long_commit_interval, restart, stop};
 use crate::kafka::{ObservedRecord, Signal};
 use crate::proxy::{Action, Rule, Side, api};
 
@@ -84,14 +84,6 @@ fn hard_kill(s: &mut Execution<'_>) -> ChaosResult {
         s.outcome.notes.push(note);
     }
     Ok(())
-}
-
-/// Uses a long commit interval, so that faults hit an open transaction.
-fn long_commit_interval() -> TestAppOptions {
-    TestAppOptions {
-        arguments: vec!["--commit-interval-ms".to_owned(), "1000".to_owned()],
-        ..TestAppOptions::default()
-    }
 }
 
 /// Follows the fault sequence of Kafka's own exactly-once system test.

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{ApplicationFailure, scene::TestApp};
-use super::{ChaosResult, Execution, Scenario};
+use super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use crate::proxy::{Action, Rule, RuleGuard, Side, api};
 
 pub(super) fn all() -> Vec<Scenario> {
@@ -56,6 +56,14 @@ fn await_match(armed: &RuleGuard, otherwise: &str) -> ChaosResult {
         Ok(())
     } else {
         Err(otherwise.into())
+    }
+}
+
+/// Uses a long commit interval, so that faults hit an open transaction that contains records.
+fn long_commit_interval() -> TestAppOptions {
+    TestAppOptions {
+        arguments: vec!["--commit-interval-ms".to_owned(), "1000".to_owned()],
+        ..TestAppOptions::default()
     }
 }
 

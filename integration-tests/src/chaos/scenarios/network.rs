@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::super::{ApplicationFailure, ChaosResult, Execution, Scenario, TestAppOptions};
-use super::{MATCH_LIMIT, NO_OFFSETS_MESSAGE, UNKNOWN_MEMBER, abort_once, await_match, kill_and_restart, used_apis};
+use super::{
+    MATCH_LIMIT, NO_OFFSETS_MESSAGE, UNKNOWN_MEMBER, abort_once, await_match, kill_and_restart, long_commit_interval,
+    used_apis,
+};
 use crate::proxy::{Action, NetworkPartition, Rule, Side, SlowLink, api};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -12,7 +15,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the EndTxn response to a commit or abort is lost, once or until the outcome is unknown; or the commit \
                 request is lost until the coordinator aborts the transaction",
         full_count: 100,
-        seconds_each: 8.0,
+        seconds_each: 11.0,
         run: end_txn_lost,
     },
     Scenario {
@@ -71,7 +74,7 @@ const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
 fn end_txn_lost(s: &mut Execution<'_>) -> ChaosResult {
-    s.run_standard(TestAppOptions::default(), |s, app, round| {
+    s.run_standard(long_commit_interval(), |s, app, round| {
         s.env.random_pause(100, 1_000);
         let client = app.client(round as usize % 2);
         let end = |side| Rule::new(api::END_TXN, side, Action::Cut).commits(true).client(&client);
