@@ -76,7 +76,8 @@ pub struct TestApp {
 }
 
 impl Execution<'_> {
-    /// Creates the topics and starts the feeder, the output checker and the instances.
+    /// Creates the topics and starts the feeder, the output checker and the instances. Returns once every key has a
+    /// committed result.
     pub(super) fn start_app(&mut self, options: TestAppOptions) -> ChaosResult<TestApp> {
         self.restart_failed_brokers()?;
         let id = self.env.next_application_id(self.outcome.id);
@@ -113,6 +114,8 @@ impl Execution<'_> {
             app.start(index, &[])?;
         }
         app.wait_until_all_running()?;
+        // A fault that hits empty stores and transactions would test nothing.
+        app.wait_for_results(1)?;
         Ok(app)
     }
 
@@ -415,7 +418,7 @@ impl TestApp {
     /// Waits until each key has this many committed results, so that there is state to restore.
     pub(super) fn wait_for_results(&self, of_each_key: u64) -> ChaosResult {
         let wanted = vec![of_each_key; self.sent().len()];
-        if self.checker.wait_for(&wanted, Duration::from_secs(30)) {
+        if self.checker.wait_for(&wanted, RECOVERY_BOUND) {
             return Ok(());
         }
         Err(ApplicationFailure(format!("no results: {}", self.checker.seen().describe_missing(&wanted))).into())

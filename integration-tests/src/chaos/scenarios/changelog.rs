@@ -28,8 +28,6 @@ const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
 fn unusual_changelogs(s: &mut Execution<'_>) -> ChaosResult {
     let mut app = s.start_app(TestAppOptions::default())?;
-    // Ensure that there is state to restore, whichever variant runs first.
-    app.wait_for_results(1)?;
     s.inject_faults(&mut app, |s, app, round| {
         s.env.random_pause(200, 800);
         match round % 6 {
@@ -66,7 +64,6 @@ fn aborted_transactions(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult
 /// Kills both instances, so that the last transaction is aborted and its marker ends the changelog.
 fn control_record_last(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("control record last");
-    app.wait_for_results(1)?;
     let topic = app.topic(s.env, "-changelog")?;
     // Drop the `EndTxn` requests. All records of the transaction are written by then, and the coordinator aborts them
     // after `transaction_timeout`. The rule covers both instances, because one of them may have no stateful task.

@@ -134,7 +134,6 @@ fn pairs() -> impl Iterator<Item = (i16, i16, Reaction)> {
 
 fn error_codes(s: &mut Execution<'_>) -> ChaosResult {
     let mut app = s.start_app(TestAppOptions::default())?;
-    app.wait_for_results(1)?;
     // Skip the APIs that the application has not used. With `transaction.version` 2, it does not need all of them.
     let proxy = &s.env.proxy;
     let all: Vec<_> = pairs().filter(|(api_key, ..)| proxy.seen(*api_key) > 0).collect();

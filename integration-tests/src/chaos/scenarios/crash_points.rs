@@ -48,7 +48,6 @@ fn crash_points(s: &mut Execution<'_>) -> ChaosResult {
         let (point, max_hits, trigger) = POINTS[round as usize % POINTS.len()];
         let fatal_hit = 1 + s.env.random(max_hits);
         if trigger == Trigger::Restore {
-            app.wait_for_results(1)?;
             app.kill(0)?;
             std::fs::remove_dir_all(app.state_dir(0))?;
         } else {
