@@ -135,8 +135,9 @@ fn feed(
             break;
         }
         let keys = (0..RECORDS_PER_BATCH).map(|i| (next + i) % KEYS);
+        let aborts = transactional && batch % ABORT_EVERY == 0;
         if transactional {
-            send_transaction(producer, topic, keys, batch % ABORT_EVERY == 0, counts)?;
+            send_transaction(producer, topic, keys, aborts, counts)?;
         } else {
             for index in keys {
                 let count = counts.sent.get(index).ok_or("no such key")?;
@@ -144,7 +145,10 @@ fn feed(
                 count.fetch_add(1, Ordering::AcqRel);
             }
         }
-        next = (next + RECORDS_PER_BATCH) % KEYS;
+        // Repeat the keys of an aborted transaction, so that every key has both aborted and committed records.
+        if !aborts {
+            next = (next + RECORDS_PER_BATCH) % KEYS;
+        }
         producer.poll(Duration::ZERO);
         thread::sleep(PAUSE_BETWEEN_BATCHES);
     }
