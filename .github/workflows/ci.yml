@@ -28,3 +28,19 @@ jobs:
       - name: Select the minimum supported Rust version
         run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: cargo xtask test --keep-going ${{ matrix.options }}
+      - run: cargo xtask test --only api
+
+  platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-15, windows-2025]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - name: Select the minimum supported Rust version
+        shell: bash
+        run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - run: cargo xtask demo
+      - run: cargo xtask test --quick --keep-going

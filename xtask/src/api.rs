@@ -1,13 +1,9 @@
 //! Checks that every public item of each released commit is still there.
-use crate::lean;
-use crate::paths;
-use crate::run::{self, Result, cargo_for_tests};
+use crate::run::{self, Result};
+use crate::{paths, workspace};
 
-/// The suffixes of the library crates' names.
-const CRATES: [&str; 10] = [
-    "", "_state", "_dsl", "_schemas", "_record", "_cluster", "_kafka", "_memory", "_core", "_files",
-];
 const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allow";
+const TOOL: &str = "millstream-api";
 const BASELINES: &str = "xtask/api/baseline";
 
 pub(crate) fn check() -> Result {
@@ -21,11 +17,15 @@ pub(crate) fn record(release: &str) -> Result {
 }
 
 fn run_on_api(rustdoc_flags: &str, arguments: &[&str]) -> Result {
-    let mut rustdoc = cargo_for_tests("doc");
+    let packages = workspace::published_packages()?;
+    let names: Vec<&str> = packages.iter().map(|package| package.name.as_str()).collect();
+    let mut rustdoc = workspace::with_all_features("doc", &[])?;
     rustdoc.env("RUSTDOC", paths::root().join("xtask/api/rustdoc.sh"));
-    rustdoc.args(["--features", "millstream/mutants,millstream/failpoints"]);
-    run::run(rustdoc.env("RUSTDOCFLAGS", rustdoc_flags).args(["--lib", "--no-deps"]))?;
-    let files = CRATES.map(|name| paths::target().join(format!("doc/millstream{name}.json")));
-    let mut tool = lean::program("millstream-api", "millstream-api", &[]);
-    run::run(tool.args(arguments).args(files))
+    rustdoc.env("RUSTDOCFLAGS", rustdoc_flags);
+    // `--examples` enables the features of development dependencies, so that the builds of the tests are reused.
+    run::run(rustdoc.args(["--lib", "--examples", "--no-deps"]))?;
+    run::run(workspace::test_build("build", &[TOOL]).args(["--bins", "--examples"]))?;
+    let json = |name: &&str| paths::target().join(format!("doc/{}.json", name.replace('-', "_")));
+    let mut tool = run::command_for(&paths::target().join("debug").join(TOOL));
+    run::run(tool.args(arguments).args(names.iter().map(json)))
 }

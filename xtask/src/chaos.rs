@@ -1,9 +1,7 @@
 //! `cargo xtask chaos`: injects faults into three local brokers and reports the outcomes.
-mod options;
-
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, built_program, cargo_for_faults};
-pub(crate) use options::Options;
+pub(crate) use millstream_test_options::chaos::Options;
 
 /// The file with the results of the last full run.
 const RESULTS: &str = "integration-tests/chaos-results.md";

@@ -1,10 +1,10 @@
 //! Tests and benchmarks every source and sink adapter against its real server.
 use std::process::Command;
 
-use crate::prerequisites::Need;
+use crate::prerequisites::{self, Need};
 use crate::run::{self, Result};
 use crate::test_programs::Build;
-use crate::{servers, test};
+use crate::toolchain;
 
 pub(crate) const PACKAGE: &str = "millstream-connectors";
 const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
@@ -12,7 +12,7 @@ const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redi
 /// Installs the tools and the packaged servers. Maven fetches the other servers.
 fn ensure_prerequisites() -> Result {
     use Need::{Compiler, Java, JavaCompiler, Maven, Postgres, Protoc, RabbitMq, Redis};
-    servers::ensure(&[Compiler, Protoc, Java, JavaCompiler, Maven, Postgres, RabbitMq, Redis])
+    prerequisites::ensure(&[Compiler, Protoc, Java, JavaCompiler, Maven, Postgres, RabbitMq, Redis])
 }
 
 /// Returns a cargo command for only the connectors package. On the whole workspace, the adapters would change the
@@ -25,7 +25,7 @@ fn cargo(subcommand: &str) -> Command {
 
 fn debug_cargo(subcommand: &str) -> Command {
     let mut cargo = cargo(subcommand);
-    run::compile_quickly(&mut cargo);
+    run::compile_quickly(toolchain::use_clippy(&mut cargo));
     cargo
 }
 
@@ -34,7 +34,6 @@ pub(crate) fn test() -> Result {
     let with_all = |subcommand| {
         let mut cargo = debug_cargo(subcommand);
         cargo.arg("--all-features");
-        cargo.env("RUSTC_WORKSPACE_WRAPPER", test::compiler());
         cargo
     };
     let build = Build::of(with_all("build").arg("--all-targets"))?;
@@ -42,9 +41,13 @@ pub(crate) fn test() -> Result {
     build.deny_unbuilt_tests(&["connectors/tests"])?;
     // Check each feature alone. A user enables one adapter, which must not need the dependencies of another adapter.
     for adapter in ADAPTERS {
-        Build::of(debug_cargo("clippy").args(["--features", adapter]))?.deny_warnings()?;
+        Build::of(debug_cargo("check").args(["--features", adapter]))?.deny_warnings()?;
     }
-    run::run(with_all("doc").arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings"))?;
+    run::run(
+        with_all("doc")
+            .arg("--no-deps")
+            .env("RUSTDOCFLAGS", toolchain::rustdoc_flags()),
+    )?;
     // Two at a time, because each test starts its own servers.
     run::run(with_all("test").args(["--no-fail-fast", "--", "--test-threads=2"]))
 }

@@ -73,11 +73,18 @@ pub(crate) fn cargo_on(subcommand: &str, package: &str) -> Command {
 /// Like `cargo`, for all packages of the pure Rust build.
 pub(crate) fn cargo_on_all(subcommand: &str) -> Command {
     let mut command = cargo(subcommand);
-    command.args(["--features", FEATURES]);
-    for package in PACKAGES {
-        command.args(["--package", package]);
+    if cfg!(windows) {
+        // Windows cannot replace the executable of the running xtask.
+        command.env("CARGO_TARGET_DIR", target().join("quick"));
     }
+    select_all(&mut command);
     command
+}
+
+/// Adds the packages and features of the pure Rust build to a cargo command without default features.
+pub(crate) fn select_all(cargo: &mut Command) -> &mut Command {
+    cargo.args(["--features", FEATURES]);
+    cargo.args(PACKAGES.map(|package| format!("--package={package}")))
 }
 
 /// Returns a command that builds and runs a package's program with these features. Further arguments go to the program.

@@ -7,6 +7,7 @@ mod book;
 mod broker;
 mod card_features;
 mod chaos;
+mod conda;
 mod conformance;
 mod connectors;
 mod demo;
@@ -18,12 +19,13 @@ mod prerequisites;
 mod progress;
 mod rocksdb;
 mod run;
-mod servers;
 mod simulate;
 mod test;
 mod test_programs;
 mod tidy;
+mod toolchain;
 mod topologies;
+mod workspace;
 
 use std::process::ExitCode;
 

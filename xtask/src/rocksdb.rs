@@ -8,11 +8,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::{env, fs};
 
-use crate::paths;
-use crate::run::succeeds;
+use crate::{conda, paths};
 
-/// Programs that install packages of conda-forge.
-const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
 /// The variables that give `librocksdb-sys` a library directory, or make it compile its own.
 const LIBRARY: &str = "ROCKSDB_LIB_DIR";
 const COMPILE: &str = "ROCKSDB_COMPILE";
@@ -53,41 +50,11 @@ fn find_or_install() -> Option<PathBuf> {
     }
     let lock = fs::read_to_string(paths::root().join("Cargo.lock")).ok()?;
     let release = bundled_release(&lock)?;
-    let home = paths::cache().join(format!("rocksdb-{release}"));
-    if !home.is_dir() {
-        install(release, &home)?;
+    let home = conda::environment(&format!("rocksdb-{release}"), &[format!("rocksdb={release}=*_default")]);
+    if home.is_none() {
+        println!("no prebuilt RocksDB {release}: the first build compiles it, which takes 12 minutes on two cores");
     }
-    Some(home.join("lib"))
-}
-
-/// Installs into a temporary directory and renames it, so that an interrupted installation never looks complete.
-fn install(release: &str, home: &Path) -> Option<()> {
-    let installer = INSTALLERS.iter().find(|name| succeeds(name, &["--version"]))?;
-    let part = home.with_extension(format!("{}.part", std::process::id()));
-    println!(
-        "installing RocksDB {release} of conda-forge with {installer}; without it RocksDB is compiled, which takes 12 minutes"
-    );
-    let installed = Command::new(installer)
-        .args([
-            "create",
-            "--yes",
-            "--quiet",
-            "--override-channels",
-            "--channel",
-            "conda-forge",
-            "--prefix",
-        ])
-        .arg(&part)
-        .arg(format!("rocksdb={release}=*_default"))
-        .status();
-    let is_complete = installed.is_ok_and(|status| status.success()) && part.join("lib/librocksdb.so").exists();
-    // A concurrent run may have installed the same files first.
-    let is_installed = is_complete && (fs::rename(&part, home).is_ok() || home.is_dir());
-    let _ = fs::remove_dir_all(&part);
-    if !is_installed {
-        println!("conda-forge has not given RocksDB {release}: it will be compiled");
-    }
-    is_installed.then_some(())
+    Some(home?.join("lib"))
 }
 
 /// Returns the RocksDB release in the lock file, such as `11.8.1` for `librocksdb-sys 0.19.0+11.8.1`.

@@ -64,21 +64,6 @@ pub(crate) fn cargo_for_faults(programs: &[&str]) -> Command {
     command
 }
 
-/// Returns the name and features of each crate that is published.
-pub(crate) fn published_crates() -> Result<Vec<(String, Vec<String>)>> {
-    let text = output(cargo().args(["metadata", "--no-deps", "--format-version=1"]))?;
-    let metadata: serde_json::Value = serde_json::from_str(&text).map_err(|e| format!("cargo metadata: {e}"))?;
-    let packages = metadata["packages"]
-        .as_array()
-        .ok_or("cargo metadata lists no packages")?;
-    let published = packages.iter().filter_map(|package| {
-        let features = package["features"].as_object()?.keys().cloned().collect();
-        let is_released = package["publish"].is_null() && package["metadata"]["release"]["release"] != false;
-        is_released.then_some((package["name"].as_str()?.to_owned(), features))
-    });
-    Ok(published.collect())
-}
-
 pub(crate) fn with_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.arg("-n19").arg(command.get_program()).args(command.get_args());

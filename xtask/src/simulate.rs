@@ -1,10 +1,8 @@
 //! `cargo xtask simulate` and `mutants`: build and run the deterministic simulations.
-mod options;
-
 use clap::Args;
 
 use crate::run::{self, Result, built_program, cargo_for_faults};
-pub(crate) use options::Options;
+pub(crate) use millstream_test_options::simulate::Options;
 
 /// Mutation tests search a range of seeds for each bug, so they take no option for a single seed or a batch.
 const UNUSED_BY_MUTANTS: &str = "--event-time --plan --threads --keep-going --trace --history";

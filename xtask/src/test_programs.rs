@@ -10,8 +10,8 @@ use std::{fs, thread};
 
 use serde_json::Value;
 
-use crate::paths;
 use crate::run::{self, Result, command_line};
+use crate::{paths, toolchain};
 
 const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
@@ -51,20 +51,41 @@ impl Build {
             warnings: warnings.map(str::to_owned).collect(),
             variables: run::variables(cargo),
         };
-        match out.status.success() {
-            true => Ok(build),
-            false => build
-                .deny_warnings()
-                .and(Err(format!("cargo ended with {}", out.status))),
+        if !out.status.success() {
+            build.print_warnings();
+            return Err(format!("cargo ended with {}", out.status));
         }
+        Ok(build)
+    }
+
+    fn print_warnings(&self) {
+        self.warnings.iter().for_each(|warning| print!("{warning}"));
     }
 
     pub(crate) fn deny_warnings(&self) -> Result {
-        self.warnings.iter().for_each(|warning| print!("{warning}"));
+        self.print_warnings();
         match self.warnings.len() {
-            0 => Ok(()),
-            count => Err(format!("the compiler reported {count} errors or warnings")),
+            0 => {}
+            count if toolchain::denies_warnings() => return Err(format!("the compiler reported {count} warnings")),
+            count => println!(
+                "{count} warnings; only those of Rust {} fail this check",
+                toolchain::MINIMUM_VERSION
+            ),
         }
+        Ok(())
+    }
+
+    /// Keeps only the test programs in which the arguments `filter` select a test. Returns whether any is left.
+    pub(crate) fn retain_matching(&mut self, filter: &[&str]) -> Result<bool> {
+        for program in std::mem::take(&mut self.programs)
+            .into_iter()
+            .filter(|program| program.is_test)
+        {
+            if run::capture_output(self.command(&program).arg("--list").args(filter))?.contains(": test") {
+                self.programs.push(program);
+            }
+        }
+        Ok(!self.programs.is_empty())
     }
 
     /// Fails if a file has tests but was not compiled into any test program, for example because a `mod` line is
@@ -182,6 +203,7 @@ fn program(message: &Value) -> Option<Program> {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
 

@@ -1,9 +1,6 @@
 //! Runs the chaos scenarios against three Kafka brokers. Built and run by `cargo xtask chaos`.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
-#[path = "options/chaos.rs"]
-mod options;
-
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::Path;
@@ -17,7 +14,7 @@ use millstream_integration_tests::chaos::{
 };
 use millstream_integration_tests::kafka::KAFKA_VERSION;
 
-use options::Options;
+use millstream_test_options::chaos::Options;
 
 /// A mutation test: an injected bug (`mutant`), and the ID of the chaos scenario that must detect it. The scenario
 /// injects `count` faults, beginning with its fault variant number `first`.

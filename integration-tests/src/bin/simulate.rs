@@ -1,9 +1,6 @@
 //! Simulates applications under faults for a range of seeds, on all cores. `cargo xtask simulate` builds and runs this.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
-#[path = "options/simulate.rs"]
-mod options;
-
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -19,7 +16,7 @@ use millstream_integration_tests::simulation::{
     run_batch, scenario,
 };
 
-use options::Options;
+use millstream_test_options::simulate::Options;
 
 /// A batch of at least this many seeds fails unless every kind of event occurred and every invariant was checked.
 const FULL_COVERAGE_SEEDS: u64 = 1_000;

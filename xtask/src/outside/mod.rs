@@ -110,12 +110,12 @@ fn follow_tutorial(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
 
 /// Packages the workspace and unpacks the published crates in `folder`. Projects there use these instead of crates.io.
 fn unpack_packages(folder: &Path) -> Result {
-    let (crates, target) = (run::published_crates()?, folder.join("packages"));
+    let (crates, target) = (crate::workspace::published_packages()?, folder.join("packages"));
     let mut package = lean::plain_cargo();
     package.args(["package", "--workspace", "--no-verify", "--allow-dirty", "--quiet"]);
     run::run(package.arg("--target-dir").arg(&target))?;
     let mut patch = "[patch.crates-io]\n".to_owned();
-    for (name, _) in crates {
+    for name in crates.into_iter().map(|package| package.name) {
         let unpacked = format!("{name}-{VERSION}");
         let mut tar = Command::new("tar");
         tar.arg("-xzf")

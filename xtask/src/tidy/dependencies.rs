@@ -2,11 +2,12 @@
 use serde_json::Value;
 
 use super::Finding;
-use crate::run::{Result, cargo, output};
+use crate::run::Result;
+use crate::workspace;
 
 /// Each entry is a crate and the workspace crates that it may depend on. A crate that is not listed, such as a test or
 /// benchmark crate, may depend on `LIBRARY` and `TEST_TARGETS`.
-const ALLOWED: [(&str, &[&str]); 16] = [
+const ALLOWED: [(&str, &[&str]); 17] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
     ("millstream-kafka", &["millstream-record", "millstream-cluster"]),
@@ -46,7 +47,8 @@ const ALLOWED: [(&str, &[&str]); 16] = [
         &["millstream", "millstream-examples-common", "millstream-files"],
     ),
     (TEST_BROKER, &[]),
-    ("xtask", &[]),
+    (TEST_OPTIONS, &[]),
+    ("xtask", &[TEST_OPTIONS]),
 ];
 /// The libraries, which unlisted crates may depend on.
 const LIBRARY: [&str; 6] = [
@@ -58,23 +60,23 @@ const LIBRARY: [&str; 6] = [
     "millstream-schemas",
 ];
 /// The applications under test and the test broker, which unlisted crates may also depend on.
-const TEST_TARGETS: [&str; 6] = [
+const TEST_TARGETS: [&str; 7] = [
     "millstream-cli",
     "millstream-examples",
     "millstream-examples-common",
     "millstream-examples-fraud",
     "millstream-integration-tests",
     TEST_BROKER,
+    TEST_OPTIONS,
 ];
+const TEST_OPTIONS: &str = "millstream-test-options";
 /// The test broker, which every crate may have as a dev-dependency.
 const TEST_BROKER: &str = "millstream-test-broker";
 /// The librdkafka crates, which the state and DSL crates must not depend on.
 const CLIENTS: [&str; 2] = ["rdkafka", "rdkafka-sys"];
 
 pub(crate) fn check() -> Result<Vec<Finding>> {
-    let text = output(cargo().args(["metadata", "--no-deps", "--format-version", "1", "--locked"]))?;
-    let metadata: Value = serde_json::from_str(&text).map_err(|e| format!("cargo metadata: {e}"))?;
-    Ok(findings(&metadata))
+    Ok(findings(&workspace::metadata()?))
 }
 
 fn findings(metadata: &Value) -> Vec<Finding> {
@@ -102,7 +104,7 @@ fn findings(metadata: &Value) -> Vec<Finding> {
 fn may_use(name: &str, other: &str) -> bool {
     match ALLOWED.iter().find(|(package, _)| *package == name) {
         Some((_, allowed)) => allowed.contains(&other),
-        None => LIBRARY.contains(&other) || TEST_TARGETS.contains(&other),
+        None => name == workspace::UNIFY || LIBRARY.contains(&other) || TEST_TARGETS.contains(&other),
     }
 }
 

@@ -14,8 +14,8 @@ mod operators;
 mod sources;
 mod text;
 
-use crate::lean;
 use crate::run::Result;
+use crate::{lean, workspace};
 
 /// A violation, with its location and rule.
 pub(crate) type Finding = String;
@@ -33,6 +33,7 @@ pub(crate) fn run() -> Result {
     findings.extend(client_traits::check(&files));
     findings.extend(operators::check(&files));
     findings.extend(lean::check()?);
+    findings.extend(workspace::check_unification()?);
     for finding in &findings {
         println!("{finding}");
     }

@@ -1,6 +1,8 @@
 //! `cargo xtask test`: runs the checks in steps. A *tier* is a set of steps: `--quick`, default or
 //! `--all`.
-use std::path::PathBuf;
+mod platforms;
+mod selection;
+
 use std::process::{Command, Stdio};
 
 use clap::{Args, ValueEnum};
@@ -8,11 +10,9 @@ use clap::{Args, ValueEnum};
 use crate::conformance::CASES;
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
-use crate::run::{
-    self, FAULT_FEATURES, RUST_FEATURES, Result, built_program, cargo, cargo_for_faults, cargo_for_tests,
-};
+use crate::run::{self, Result, built_program, cargo, cargo_for_faults};
 use crate::test_programs::Build;
-use crate::{api, connectors, lean, outside, paths, pipelines, rocksdb, servers, tidy};
+use crate::{api, connectors, lean, outside, paths, pipelines, tidy, toolchain, workspace};
 
 /// Options of `test`.
 #[derive(Args)]
@@ -20,7 +20,7 @@ pub(crate) struct Options {
     /// Run only the checks that need nothing but Rust.
     #[arg(long, conflicts_with = "all")]
     quick: bool,
-    /// Also test Parquet, the training example and the tools, and run the steps that need further servers or much time.
+    /// Also run the steps that need further servers or much time.
     #[arg(long)]
     all: bool,
     /// Run only these steps.
@@ -32,9 +32,11 @@ pub(crate) struct Options {
     /// Start brokers with testcontainers. A container that does not start fails the run.
     #[arg(long)]
     containers: bool,
+    #[command(flatten)]
+    selection: selection::Selection,
 }
 
-/// The steps in the order in which they run. The default tier ends with `Tests`.
+/// The steps in the order in which they run. The default tier ends with `RustLints`.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, ValueEnum)]
 enum Step {
     /// `cargo fmt --check`.
@@ -43,14 +45,18 @@ enum Step {
     Tidy,
     /// Tests against real Kafka. They mostly wait, so the other tests compile meanwhile. `tests` selects this step too.
     Brokers,
-    /// Clippy on the workspace, except the benchmarks. This also builds the tests.
+    /// Clippy on the workspace. This also builds the tests.
     Lints,
     /// Recorded behaviour of Kafka Streams.
     Conformance,
     /// The examples in the documentation. They run during `tests` if that is selected too.
     DocTests,
-    /// Unit tests, simulation and RocksDB.
+    /// Unit tests, simulation, RocksDB, Parquet and the Redis adapter.
     Tests,
+    /// Clippy on the benchmarks, and with every cargo feature except `kerberos`.
+    Check,
+    /// Clippy without RocksDB and librdkafka, and on the default demo without features.
+    RustLints,
     /// Broker tests again, with TLS, SASL and an authorizer.
     Secured,
     /// Old brokers, cluster failures, large state, fault sweeps, Kerberos, Kafka Streams, the schema registry and the browser.
@@ -61,8 +67,6 @@ enum Step {
     Connectors,
     /// Long simulation runs and mutation tests.
     Simulation,
-    /// Clippy without RocksDB and librdkafka, and on the default demo without features.
-    RustLints,
     /// Tests without RocksDB and librdkafka.
     RustTests,
     /// The public API against that of each release.
@@ -73,7 +77,9 @@ enum Step {
     Messages,
     /// An application and the CLI outside the checkout, from a path, from git and from packages.
     Outside,
-    /// Clippy on the benchmarks. Clippy and unit tests with every feature of the published crates, except the connectors.
+    /// A type check of the library, the demo and `--quick` for macOS and Windows.
+    Platforms,
+    /// Clippy and unit tests with every feature of the published crates, except the connectors.
     Features,
 }
 
@@ -88,33 +94,20 @@ const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults clien
     harness kerberos large_state log_identity page producer providers schema_registry secured";
 
 /// Git pathspecs of the test files that the workspace build must include. The excluded files run in other steps.
-const WORKSPACE_TESTS: [&str; 6] = [
+const WORKSPACE_TESTS: [&str; 8] = [
     ":(glob)**/tests/**/*.rs",
     // These have targets with `test = false`.
     "examples",
     "integration-tests/src/bin",
     ":!dsl/tests/messages.rs",
     ":!examples/pipelines",
-    ":!connectors",
+    ":!connectors/tests/postgres",
+    ":!connectors/tests/queues",
+    ":!connectors/tests/rabbitmq",
 ];
 
-/// The packages that only the full build includes. The engine depends on none of them.
-const FULL_BUILD_PACKAGES: [&str; 5] = [
-    "millstream-api",
-    "millstream-bench",
-    connectors::PACKAGE,
-    "millstream-examples-training",
-    "millstream-pipelines",
-];
-
-/// Git pathspecs that exclude the test files which only the full build includes.
-const FULL_BUILD_TESTS: [&str; 5] = [
-    ":!examples/training",
-    ":!files/tests/file_formats/other_tools.rs",
-    ":!files/tests/file_formats/outputs.rs",
-    ":!files/tests/file_formats/parquet_types.rs",
-    ":!files/tests/file_formats/replays.rs",
-];
+/// The packages with tests or benchmarks that the test build does not compile.
+const PARTLY_BUILT: [&str; 3] = ["millstream-bench", connectors::PACKAGE, "millstream-pipelines"];
 
 /// Arguments of `simulate`. The default tier runs the first seeds of each range.
 const SIMULATIONS: [&str; 6] = [
@@ -127,6 +120,10 @@ const SIMULATIONS: [&str; 6] = [
 ];
 
 pub(crate) fn run(options: &Options) -> Result {
+    prerequisites::ensure_rust_components()?;
+    if options.selection.is_given() {
+        return options.selection.run(options.keep_going);
+    }
     let mut steps = options.steps();
     if steps.contains(&Step::Tests) {
         steps.retain(|step| *step != Step::DocTests);
@@ -134,21 +131,22 @@ pub(crate) fn run(options: &Options) -> Result {
     if steps.is_empty() {
         return Err("none of the steps in --only belongs to --quick".to_owned());
     }
-    prerequisites::ensure_rust_components()?;
-    servers::ensure(&needs(&steps, options.is_full_build()))?;
+    prerequisites::ensure(&needs(&steps, options.has_kerberos()))?;
     Progress::new("test").run(&steps, options.keep_going, |step| options.run(step))
 }
 
-fn needs(steps: &[Step], is_full_build: bool) -> Vec<Need> {
+fn needs(steps: &[Step], has_kerberos: bool) -> Vec<Need> {
     let includes_any = |wanted: &[Step]| steps.iter().any(|step| wanted.contains(step));
     let mut needs = Vec::new();
     if steps.iter().any(|step| !QUICK.contains(step)) {
         needs.extend([Need::Compiler, Need::Make, Need::Libclang]);
-        needs.extend(is_full_build.then_some(Need::Gssapi));
+        needs.extend(has_kerberos.then_some(Need::Gssapi));
     }
     if includes_any(&[Step::Brokers, Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
+    needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
+    needs.extend(includes_any(&[Step::Check, Step::Api, Step::Docs]).then_some(Need::Protoc));
     if includes_any(&[Step::Extended]) {
         needs.extend([Need::Kerberos, Need::Sqlite, Need::Python]);
     }
@@ -162,22 +160,26 @@ impl Options {
         let mut steps = Step::value_variants().to_vec();
         steps.retain(|step| !self.quick || QUICK.contains(step));
         steps.retain(|step| match self.only.is_empty() {
-            true => self.quick || self.all || *step <= Step::Tests,
+            true => self.quick || self.all || *step <= Step::RustLints,
             false => self.only.contains(step) || (*step == Step::Brokers && self.only.contains(&Step::Tests)),
         });
         steps
     }
 
-    /// Returns whether the steps build the whole workspace, with Parquet and Kerberos. All steps of a run share one
-    /// build, because other features would compile most crates again.
-    fn is_full_build(&self) -> bool {
-        self.all || self.only.iter().any(|step| *step > Step::Tests)
+    /// Returns whether the test build includes Kerberos. All steps of a run share one build, because other features
+    /// would compile most crates again.
+    fn has_kerberos(&self) -> bool {
+        self.all
+            || self
+                .only
+                .iter()
+                .any(|step| matches!(step, Step::Extended | Step::Features))
     }
 
     fn run(&self, step: Step) -> Result {
         let build = || Build::of(&mut self.test_build());
         match step {
-            Step::Format => run::run(cargo().args(["fmt", "--all", "--check"])),
+            Step::Format => format(),
             Step::Tidy => tidy::run(),
             Step::Brokers => {
                 // With the libraries, both cores have work while cargo waits for `millstream`.
@@ -186,21 +188,22 @@ impl Options {
                 tests.args(["--skip", EXTENDED]);
                 self.run_and_prebuild(|| run::run(&mut tests), Step::Tests, &self.test_build())
             }
-            Step::Lints => self.lints(&build()?),
-            // Many cases are questionable topologies on purpose, so their warnings are shown only after a failure.
-            Step::Conformance => run::capture_output(build()?.binary("conformance")?.arg(paths::root().join(CASES)))
-                .map(|summary| print!("{summary}")),
-            Step::DocTests => run::run(&mut self.doc_tests()),
+            Step::Lints => {
+                build().and_then(|build| build.deny_warnings().and(build.deny_unbuilt_tests(&WORKSPACE_TESTS)))
+            }
+            Step::Conformance => conformance(&build()?),
+            Step::DocTests => run::run(&mut doc_tests(self.workspace("test"))),
             Step::Tests => std::thread::scope(|scope| {
                 let build = build()?;
                 let has_docs = self.steps().contains(&Step::DocTests);
-                let docs = has_docs.then(|| scope.spawn(|| run::run_quietly(&mut self.doc_tests())));
+                let docs = has_docs.then(|| scope.spawn(|| run::run_quietly(&mut doc_tests(self.workspace("test")))));
                 let tests = build.run_with(&["--skip", EXTENDED], || Ok(()));
                 let docs = docs.map_or(Ok(()), |docs| {
                     docs.join().map_err(|_| "the doc test runner panicked")?
                 });
                 docs.and(tests)
             }),
+            Step::Check => check_all_features(|cargo| cargo),
             Step::Secured => {
                 let mut tests = build()?.broker_tests()?;
                 tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
@@ -214,11 +217,7 @@ impl Options {
                 // Several of these tests run three brokers each.
                 tests.args([EXTENDED, "--test-threads=3"]);
                 tests.env("MILLSTREAM_TEST_APP", built_program("counting-app").get_program());
-                self.run_and_prebuild(
-                    || build.run_with(&[EXTENDED], || run::run(&mut tests)),
-                    Step::RustLints,
-                    &pure_rust_build(),
-                )
+                build.run_with(&[EXTENDED], || run::run(&mut tests))
             }
             Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Connectors => connectors::test(),
@@ -229,62 +228,48 @@ impl Options {
                 results.into_iter().collect()
             }
             Step::RustLints => {
-                Build::of(&mut pure_rust_build())?.deny_warnings()?;
+                let subcommand = if self.steps().contains(&Step::RustTests) {
+                    "build"
+                } else {
+                    "check"
+                };
+                Build::of(&mut pure_rust_build(subcommand))?.deny_warnings()?;
                 // Every other build enables `http`, so it would miss code of the demo that wrongly needs it.
-                Build::of(&mut lean::cargo_on("clippy", lean::DEMO))?.deny_warnings()
+                Build::of(toolchain::use_clippy(&mut lean::cargo_on("check", lean::DEMO)))?.deny_warnings()
             }
-            Step::RustTests => Build::of(&mut pure_rust_build())?.run_without_brokers(),
+            Step::RustTests => Build::of(&mut pure_rust_build("build"))?.run_without_brokers(),
             Step::Api => api::check(),
-            Step::Docs => run::run(
-                cargo_for_tests("doc")
-                    .arg("--no-deps")
-                    .env("RUSTDOCFLAGS", "-D warnings"),
-            ),
+            Step::Docs => {
+                let mut docs = workspace::with_all_features("doc", &[])?;
+                docs.env("RUSTDOCFLAGS", toolchain::rustdoc_flags());
+                run::run(docs.arg("--no-deps"))
+            }
+            Step::Platforms => platforms::check(),
             Step::Messages => run::run(lean::cargo_on("test", "millstream-dsl").args(["--test", "messages"])),
             Step::Outside => outside::check(),
             Step::Features => self.features(),
         }
     }
 
-    fn lints(&self, build: &Build) -> Result {
-        let mut tests = WORKSPACE_TESTS.to_vec();
-        if !self.is_full_build() {
-            tests.extend(FULL_BUILD_TESTS);
-        }
-        build.deny_warnings().and(build.deny_unbuilt_tests(&tests))
-    }
-
     fn features(&self) -> Result {
-        Build::of(self.workspace("build").arg("--all-targets"))?.deny_warnings()?;
         let mut tests = self.workspace("test");
         // Use the system's OpenSSL. It tests the same Millstream code, and saves minutes of compilation.
         tests.args(["--lib", "--no-run"]).env("OPENSSL_NO_VENDOR", "1");
-        let crates = run::published_crates()?.into_iter();
-        for (package, features) in crates.filter(|(name, _)| name != connectors::PACKAGE) {
-            tests.args(features.iter().map(|name| format!("--features={package}/{name}")));
-        }
+        let packages = workspace::published_packages()?;
+        let packages = packages.iter().filter(|package| package.name != connectors::PACKAGE);
+        tests.args(packages.flat_map(workspace::Package::feature_arguments));
         Build::of(&mut tests).and_then(|build| build.deny_warnings().and(build.run_without_brokers()))
     }
 
-    /// Returns the cargo command that builds the workspace for tests. It compiles with Clippy, so lints need no second build.
+    /// Returns a cargo command for the test build of the whole workspace.
     fn workspace(&self, subcommand: &str) -> Command {
-        let mut cargo = cargo();
-        cargo.args([subcommand, "--locked", "--workspace"]);
-        let mut features = vec![RUST_FEATURES, FAULT_FEATURES];
-        if self.is_full_build() {
-            features.extend([run::PARQUET_FEATURES, "millstream-integration-tests/kerberos"]);
-        } else {
-            cargo.args(FULL_BUILD_PACKAGES.map(|package| format!("--exclude={package}")));
+        let mut cargo = workspace::test_build(subcommand, &[]);
+        for (is_enabled, feature) in [
+            (self.has_kerberos(), workspace::KERBEROS),
+            (self.containers, "containers"),
+        ] {
+            cargo.args(is_enabled.then(|| format!("--features=millstream-integration-tests/{feature}")));
         }
-        cargo.args(["--features", &features.join(",")]);
-        cargo.args(
-            self.containers
-                .then_some("--features=millstream-integration-tests/containers"),
-        );
-        cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
-        cargo.env("RUSTC_WORKSPACE_WRAPPER", compiler());
-        run::compile_quickly(&mut cargo);
-        rocksdb::link(&mut cargo);
         cargo
     }
 
@@ -293,13 +278,6 @@ impl Options {
         let mut build = self.workspace("build");
         build.args(["--tests", "--bin=conformance"]);
         build
-    }
-
-    fn doc_tests(&self) -> Command {
-        let mut tests = self.workspace("test");
-        // One at a time, because examples share the default state directory.
-        tests.args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]);
-        tests
     }
 
     /// Runs `tests`, which mostly wait for brokers. If the step `later` is selected, its `build` runs meanwhile at the
@@ -315,16 +293,34 @@ impl Options {
     }
 }
 
-pub(crate) fn compiler() -> PathBuf {
-    match cfg!(unix) {
-        true => paths::root().join("xtask/compile-for-tests"),
-        false => "clippy-driver".into(),
-    }
+fn format() -> Result {
+    run::run(cargo().args(["fmt", "--all", "--check"]))
 }
 
-fn pure_rust_build() -> Command {
-    let mut build = lean::cargo_on_all("build");
-    build.arg("--all-targets").env("RUSTC_WORKSPACE_WRAPPER", compiler());
+fn conformance(build: &Build) -> Result {
+    // Many cases are questionable topologies on purpose, so their warnings are shown only after a failure.
+    run::capture_output(build.binary("conformance")?.arg(paths::root().join(CASES))).map(|summary| print!("{summary}"))
+}
+
+fn doc_tests(mut cargo_test: Command) -> Command {
+    // One at a time, because examples share the default state directory.
+    cargo_test.args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]);
+    cargo_test
+}
+
+/// Lints every library and program with all features, and the tests and benchmarks that the test build omits.
+fn check_all_features(configure: fn(Command) -> Command) -> Result {
+    // `--examples` enables the features of development dependencies, so that both commands share their output.
+    for (packages, targets) in [(&[][..], "--lib --bins --examples"), (&PARTLY_BUILT, "--all-targets")] {
+        let mut check = configure(workspace::with_all_features("check", packages)?);
+        Build::of(check.args(targets.split(' ')))?.deny_warnings()?;
+    }
+    Ok(())
+}
+
+fn pure_rust_build(subcommand: &str) -> Command {
+    let mut build = lean::cargo_on_all(subcommand);
+    toolchain::use_clippy(&mut build).arg("--all-targets");
     build
 }
 

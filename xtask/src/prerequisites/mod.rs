@@ -1,9 +1,11 @@
 //! Checks for system prerequisites. Installs the missing ones, or prints the command that installs them.
+mod apt;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::run::{Result, run, succeeds};
+use crate::run::{Result, capture_output, run, succeeds};
 
 /// A system prerequisite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,14 +99,14 @@ impl Need {
         }
     }
 
-    fn package(self) -> &'static str {
+    fn debian_packages(self) -> &'static str {
         match self {
             Self::Compiler => "g++",
             Self::Make => "make",
             Self::Libclang => "libclang-dev",
             Self::Gssapi => "libkrb5-dev",
             Self::LibrdkafkaOptions => "cmake pkg-config libssl-dev libsasl2-dev libcurl4-openssl-dev",
-            Self::Java | Self::JavaCompiler => jdk_package(),
+            Self::Java | Self::JavaCompiler => apt::jdk_package(),
             Self::Maven => "maven",
             Self::Sqlite => "sqlite3",
             Self::Python => "python3-venv",
@@ -117,6 +119,23 @@ impl Need {
             Self::Kerberos => "libkrb5-dev krb5-kdc krb5-admin-server",
         }
     }
+
+    /// Returns the command that installs it on macOS, or `None` if the checks that need it run only on Linux.
+    fn macos_command(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Compiler | Self::Make | Self::Libclang | Self::Gssapi => "xcode-select --install",
+            Self::LibrdkafkaOptions => "brew install cmake pkgconf openssl cyrus-sasl curl",
+            // The formula `openjdk` would not put `java` on the `PATH`.
+            Self::Java | Self::JavaCompiler => "brew install --cask temurin@17",
+            Self::Maven => "brew install maven",
+            Self::Sqlite => "brew install sqlite",
+            Self::Python => "brew install python",
+            Self::Postgres => "brew install postgresql@17 && brew link --force postgresql@17",
+            Self::Redis => "brew install redis",
+            Self::Protoc => "brew install protobuf",
+            Self::Valgrind | Self::Browser | Self::RabbitMq | Self::Kerberos => return None,
+        })
+    }
 }
 
 /// The Chromium-based browsers that the test of the web UI looks for.
@@ -124,89 +143,39 @@ const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
 /// Installs the missing prerequisites, or fails with the command to run.
 pub(crate) fn ensure(needs: &[Need]) -> Result {
-    let missing = |needs: &[Need]| needs.iter().copied().filter(|n| !n.is_installed()).collect::<Vec<_>>();
-    let before = missing(needs);
+    let missing = || Vec::from_iter(needs.iter().copied().filter(|need| !need.is_installed()));
+    let before = missing();
     if before.is_empty() {
         return Ok(());
     }
-    let names: Vec<&str> = before.iter().map(|n| n.name()).collect();
-    println!("missing: {}", names.join(", "));
+    println!("missing: {}", names(&before));
+    if cfg!(target_os = "macos") {
+        return Err(macos_advice(&before));
+    }
     if !succeeds("apt-get", &["--version"]) {
         return Err(format!(
             "install {} with your system's package manager, then try again",
-            names.join(", ")
+            names(&before)
         ));
     }
-    let Some(prefix) = root_prefix() else {
-        return Err(format!(
-            "run this, then try again:\n  sudo sh -c '{}'",
-            install_line(&before)
-        ));
-    };
-    let mut shell = Command::new(prefix.first().copied().unwrap_or("sh"));
-    shell
-        .args(prefix.iter().skip(1))
-        .arg("-c")
-        .arg(install_line_when_updated(&before, prefix));
-    run(&mut shell)?;
-    let still_missing = missing(needs);
-    if still_missing.is_empty() {
-        return Ok(());
+    apt::install(&before)?;
+    match &missing()[..] {
+        [] => Ok(()),
+        left => Err(format!("still missing after the installation: {}", names(left))),
     }
-    let names: Vec<&str> = still_missing.iter().map(|n| n.name()).collect();
-    Err(format!("still missing after the installation: {}", names.join(", ")))
 }
 
-fn packages(needs: &[Need]) -> String {
-    let mut packages: Vec<&str> = needs.iter().map(|n| n.package()).collect();
-    packages.dedup();
-    packages.join(" ")
+fn names(needs: &[Need]) -> String {
+    Vec::from_iter(needs.iter().map(|need| need.name())).join(", ")
 }
 
-fn install_line(needs: &[Need]) -> String {
-    format!(
-        "apt-get update && apt-get install -y --no-install-recommends {}",
-        packages(needs)
-    )
-}
-
-/// Updates the apt index and then returns the install command. The name of the JDK package depends on that index.
-fn install_line_when_updated(needs: &[Need], prefix: &[&str]) -> String {
-    let mut update = Command::new(prefix.first().copied().unwrap_or("sh"));
-    update
-        .args(prefix.iter().skip(1))
-        .args(["-c", "apt-get update -qq"])
-        .stdout(Stdio::null());
-    // If a mirror is unreachable, its cached index may still work. Otherwise the installation fails.
-    let _ = update.status();
-    let packages = packages(needs);
-    format!("DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends {packages} > /dev/null")
-}
-
-/// Returns the command prefix for becoming root without a prompt, if there is one.
-pub(crate) fn root_prefix() -> Option<&'static [&'static str]> {
-    let id = Command::new("id").arg("-u").output().ok()?;
-    if id.stdout.trim_ascii() == b"0" {
-        return Some(&["sh"]);
+fn macos_advice(missing: &[Need]) -> String {
+    if let Some(need) = missing.iter().find(|need| need.macos_command().is_none()) {
+        return format!("the checks that need {} run only on Linux", need.name());
     }
-    succeeds("sudo", &["-n", "true"]).then_some(&["sudo", "-n", "sh"])
-}
-
-/// Returns the package of JDK 17 if apt offers it. Debian and Ubuntu releases without it have a newer default JDK.
-fn jdk_package() -> &'static str {
-    let known = Command::new("apt-cache")
-        .args(["policy", "openjdk-17-jdk-headless"])
-        .output();
-    let installable = known.is_ok_and(|o| {
-        let text = String::from_utf8_lossy(&o.stdout).into_owned();
-        text.lines()
-            .any(|l| l.trim_start().starts_with("Candidate:") && !l.contains("(none)"))
-    });
-    if installable {
-        "openjdk-17-jdk-headless"
-    } else {
-        "default-jdk-headless"
-    }
+    let mut commands = Vec::from_iter(missing.iter().filter_map(|need| need.macos_command()));
+    commands.dedup();
+    format!("run this, then try again:\n  {}", commands.join("\n  "))
 }
 
 /// Returns a Java tool's major version, such as `17` for `openjdk version "17.0.15"` or `javac 17.0.15`.
@@ -241,6 +210,11 @@ fn has_libclang() -> bool {
         directories.push(PathBuf::from(base));
         directories.extend(children(Path::new(base)));
     }
+    // On macOS: the Command Line Tools or Xcode, whichever is selected.
+    if let Ok(selected) = capture_output(Command::new("xcode-select").arg("--print-path")) {
+        let toolchains = ["usr", "Toolchains/XcodeDefault.xctoolchain/usr"];
+        directories.extend(toolchains.map(|toolchain| Path::new(selected.trim()).join(toolchain)));
+    }
     for llvm in directories.clone() {
         directories.push(llvm.join("lib"));
     }
@@ -255,7 +229,7 @@ fn has_libclang() -> bool {
 fn is_libclang(path: &Path) -> bool {
     let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
     path.exists()
-        && (name == "libclang.so"
+        && (matches!(name, "libclang.so" | "libclang.dylib" | "libclang.dll")
             || name.starts_with("libclang.so.")
             || (name.starts_with("libclang-") && name.contains(".so")))
         && !name.contains("cpp")
@@ -296,11 +270,20 @@ mod tests {
 
     #[test]
     fn install_command_lists_each_package_once() {
-        let line = install_line(&[Need::Compiler, Need::Make, Need::Libclang]);
+        let line = apt::install_line(&[Need::Compiler, Need::Make, Need::Libclang]);
         assert_eq!(
             line,
             "apt-get update && apt-get install -y --no-install-recommends g++ make libclang-dev"
         );
+    }
+
+    #[test]
+    fn macos_gets_each_command_once() {
+        assert_eq!(
+            macos_advice(&[Need::Compiler, Need::Libclang, Need::Maven]),
+            "run this, then try again:\n  xcode-select --install\n  brew install maven"
+        );
+        assert!(macos_advice(&[Need::Maven, Need::Valgrind]).contains("valgrind run only on Linux"));
     }
 
     #[test]
@@ -313,6 +296,7 @@ mod tests {
             is_libclang(&file)
         };
         assert!(found("libclang.so") && found("libclang-14.so.14.0.6") && found("libclang.so.1"));
+        assert!(found("libclang.dylib") && !found("libclang-cpp.dylib"));
         assert!(!found("libclang-cpp.so.14") && !found("libclangAST.a"));
         fs::remove_dir_all(&dir).unwrap();
     }

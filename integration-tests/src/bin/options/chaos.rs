@@ -1,1 +1,0 @@
-../../../../xtask/src/chaos/options.rs

@@ -1,1 +1,0 @@
-../../../../xtask/src/simulate/options.rs
