@@ -1,9 +1,5 @@
 //! Producing and consuming from outside an application, and waiting for it to catch up.
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use millstream::{
     ErrorKind,
@@ -107,13 +103,13 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let cluster = cluster_with(&["lines", "counts"], 3);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let folder = tempfile::tempdir().unwrap();
-    // Under at-least-once, commits are 30 s apart unless a caller waits for one.
-    let app = KafkaStreams::builder("word-count").state_dir(folder.path());
+    // No periodic commit falls within the test, so `until_caught_up` returns only if it requests one.
+    let app = KafkaStreams::builder("word-count")
+        .commit_interval(hours(1))
+        .state_dir(folder.path());
     let gate = Arc::default();
     let app = start_app(app, &cluster, gated_word_count(Arc::clone(&gate))).await;
-    let start = Instant::now();
     app.until_caught_up(TIMEOUT).await.unwrap();
-    assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
     assert_eq!(app.lag().await.unwrap(), 0);
     let counts = BTreeMap::from_iter(cluster.read("counts", StringSerde, I64Serde).unwrap());
     assert_eq!(counts, BTreeMap::from([("a".to_owned(), 2), ("b".to_owned(), 3)]));

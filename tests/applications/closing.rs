@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use crate::support::{
     Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with_config, records_in, running_app, start_app, until,
+    wait_for_requests,
 };
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
         Isolation,
-        memory::{MemoryCluster, MemoryClusterConfig},
+        memory::{MemoryCluster, MemoryClusterConfig, RequestKind},
     },
     dsl::prelude::*,
 };
@@ -123,14 +124,19 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     until_copied(&cluster, 30).await;
-    // Wait for the tasks to be assigned.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    let running = |app: &KafkaStreams| {
+        let tasks = app.metrics_handle().report().tasks;
+        tasks.iter().filter(|task| task.is_running).count()
+    };
+    let are_shared = || matches!((running(&first), running(&second)), (1, 2) | (2, 1));
+    until("the tasks are shared", are_shared).await;
     let before = second.metrics().tasks_restored;
     first.close(CloseOptions::default().remain_in_group()).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    // A new assignment would arrive in the response to a heartbeat.
+    wait_for_requests(&cluster, RequestKind::Heartbeat, 3).await;
     assert_eq!(second.metrics().tasks_restored, before, "tasks must not move");
     lines.send_many(30);
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    until_copied(&cluster, 30 + 10 * running(&second)).await;
     let waiting = 60 - records_in(&cluster, "counts", Isolation::ReadCommitted);
     assert!(waiting > 0, "the stopped instance's tasks must stay paused");
     if cfg!(feature = "rocksdb") {

@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicU32, Ordering::SeqCst},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use crate::support::{
@@ -13,7 +13,10 @@ use crate::support::{
     word_count,
 };
 use futures::StreamExt;
-use millstream::{ErrorKind, State, UncaughtAction, cluster::memory::MemoryCluster};
+use millstream::{
+    ErrorKind, State, UncaughtAction,
+    cluster::memory::{MemoryCluster, RequestKind},
+};
 
 #[tokio::test]
 async fn processing_error_stops_the_instance_and_names_the_record() {
@@ -81,15 +84,17 @@ async fn one_instance_can_shut_down_the_application() {
 #[tokio::test]
 async fn missing_source_topics_are_named() {
     let dir = tempfile::tempdir().unwrap();
-    let start = Instant::now();
+    let cluster = MemoryCluster::new();
     let error = app(dir.path())
         .missing_topic_timeout(Duration::from_millis(300))
-        .start_on(MemoryCluster::new(), word_count())
+        .start_on(cluster.clone(), word_count())
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::MissingSourceTopic);
     assert!(error.message().contains("lines"), "{error}");
-    assert!(start.elapsed() < Duration::from_secs(5));
+    // The backoff is at most 500 ms, so waiting for the default timeout of 10 s would take over 20 requests.
+    let requests = cluster.requests(RequestKind::Admin);
+    assert!(requests < 15, "{requests} requests");
 }
 
 #[tokio::test]
@@ -99,11 +104,15 @@ async fn instance_recovers_after_its_producer_is_fenced() {
     let mut lines = Lines::new(&cluster);
     let app = running_app(app(dir.path()), &cluster, word_count()).await;
     let id = format!("word-count-{}-1", app.process_id());
-    for _ in 0..10 {
+    for round in 0..10 {
         lines.send_many(200);
         tokio::time::sleep(Duration::from_millis(7)).await;
         let _fencing_producer = transactional_producer(&cluster, &id, Duration::from_secs(10));
         lines.send_many(50);
+        // A descheduled stream thread would see all rounds as one fencing, so let it recover from the first ones.
+        if round < 3 {
+            wait_for_counts(&cluster, &lines.words).await;
+        }
     }
     lines.assert_counted_once(&cluster).await;
     assert!(app.metrics().aborts >= 2, "{:?}", app.metrics());

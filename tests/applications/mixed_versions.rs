@@ -8,6 +8,7 @@ use millstream::{
     cluster::{
         Admin, Cluster, ClusterError, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
         classic::{ClassicMember, ClassicRequest, ClassicResponse},
+        memory::RequestKind,
     },
     prelude::*,
 };
@@ -202,8 +203,8 @@ async fn an_earlier_release_with_unknown_task_numbers_gets_no_task() {
     let new = shop.start(0, Version::First).await.unwrap();
     shop.write_and_verify(&new).await;
     let old = shop.start_earlier_release(1, Version::Reordered).await;
-    // Leave time for the second rebalance, which would hand tasks over.
-    tokio::time::sleep(seconds(2)).await;
+    // The second rebalance would hand tasks over. The joins and syncs of both account for half of these requests.
+    support::wait_for_requests(&shop.cluster, RequestKind::Heartbeat, 18).await;
     shop.write_and_verify(&new).await;
     assert_eq!(old.metrics().tasks_restored, 0);
     close(new).await;

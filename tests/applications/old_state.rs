@@ -1,11 +1,8 @@
 //! A deleted row stays deleted on every instance, however old its local state is.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{path::Path, time::Duration};
 
-use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, start_app, visit};
+use crate::support::{PARTITIONS, RawWriter, close, start_app, until, visit};
 use millstream::{
     KafkaStreams,
     cluster::{Isolation, memory::MemoryCluster},
@@ -34,7 +31,7 @@ fn table() -> Topology {
 
 fn global_table() -> Topology {
     let builder = StreamsBuilder::new();
-    let customers = builder.global_table::<String, String>("customers");
+    let customers = builder.global_table_with::<String, String>("customers", "customers");
     let calls = builder.stream::<String, String>("calls");
     calls
         .left_join_global(&customers, |key, _| key.clone(), |_, name| name_of(name))
@@ -55,27 +52,20 @@ async fn look_up(
         .commit_interval(Duration::from_millis(50))
         .state_dir(dir);
     let app = start_app(starting, cluster, topology).await;
-    let start = Instant::now();
-    let is_waiting_for = |records: usize| {
-        let processed = app.metrics().records_processed;
-        assert!(start.elapsed() < TIMEOUT, "{processed} records processed");
-        processed < records as u64
-    };
     for (key, row) in rows {
         write(cluster, "customers", key, *row);
     }
-    let rows = if tasks_read_rows { rows.len() } else { 0 };
-    while is_waiting_for(rows) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    if !tasks_read_rows {
-        // There is no way to wait for the global table to catch up.
-        tokio::time::sleep(Duration::from_millis(500)).await;
+    let processed = || app.metrics().records_processed;
+    let task_rows = if tasks_read_rows { rows.len() as u64 } else { 0 };
+    until("the task has read the rows", || processed() >= task_rows).await;
+    if !tasks_read_rows && let Some(&(key, row)) = rows.last() {
+        let customers = app.local(&app.store::<String, String>("customers").unwrap()).unwrap();
+        let key = key.to_owned();
+        let has_row = || customers.get(&key).is_ok_and(|found| found.value.as_deref() == row);
+        until("the global table has the last row", has_row).await;
     }
     write(cluster, "calls", "ann", Some("a call"));
-    while is_waiting_for(rows + 1) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until("the call is processed", || processed() > task_rows).await;
     close(app).await;
     let mut result = String::new();
     visit(cluster, "answers", Isolation::ReadCommitted, |_, value| {

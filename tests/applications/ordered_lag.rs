@@ -4,6 +4,7 @@
 use millstream::prelude::*;
 
 use crate::shop::{HOUR, ago};
+use crate::support::until;
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
@@ -32,7 +33,22 @@ async fn unread_markers_do_not_add_to_the_lag_in_seconds() -> TestResult {
         .start_on(cluster.clone(), builder.build()?)
         .await?;
     app.until_caught_up(seconds(120)).await?;
-    tokio::time::sleep(seconds(3)).await;
+    // Threads publish their metrics periodically, so a report may still show the lag of the old records.
+    until("both threads report that the old records are processed", || {
+        let report = app.metrics_handle().report();
+        let running = |thread: usize| {
+            report
+                .tasks
+                .iter()
+                .filter(|t| t.is_running && t.thread == thread)
+                .count()
+        };
+        let processed: u64 = report.threads.iter().map(|thread| thread.records_processed).sum();
+        let partitions = report.tasks.iter().flat_map(|task| &task.partitions);
+        let is_recent = partitions.filter_map(|p| p.lag_seconds).all(|age| age <= 1_800.0);
+        (running(1), running(2)) == (4, 4) && processed >= 80 && is_recent
+    })
+    .await;
 
     let mut too_high = Vec::new();
     for n in 0..200 {

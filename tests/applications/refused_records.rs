@@ -1,9 +1,9 @@
 //! When the producer or the broker rejects an output record, either the production exception handler skips the record,
 //! or the error names the input record that caused it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{PARTITIONS, RawWriter, records_in, skip_rejected, start_app};
+use crate::support::{PARTITIONS, RawWriter, records_in, skip_rejected, start_app, until};
 use millstream::{
     CloseOptions, Error, KafkaStreams, ProcessingGuarantee,
     cluster::{Isolation, memory::MemoryCluster},
@@ -48,11 +48,9 @@ async fn print_documents(by: RejectedBy, guarantee: ProcessingGuarantee, handler
         orders.send(0, None, Some(pages), None);
     }
     orders.flush();
-    let start = Instant::now();
     let written = || records_in(&cluster, "documents", Isolation::ReadCommitted);
-    while written() < 4 && !app.state().is_final() && start.elapsed() < Duration::from_secs(10) {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let has_ended = || written() >= 4 || app.state().is_final();
+    until("the documents are written or the instance stops", has_ended).await;
     let error = app.error();
     app.close(CloseOptions::default()).await.ok();
     (written(), error)

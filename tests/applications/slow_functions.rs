@@ -1,9 +1,9 @@
 //! Slow user functions, such as service calls. Commits, shutdown and other tasks do not wait for a whole batch of slow
 //! records.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, records_in, start_app};
+use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, records_in, start_app, until};
 use millstream::{
     CloseOptions, KafkaStreams, ProcessingGuarantee,
     cluster::{Isolation, memory::MemoryCluster},
@@ -48,15 +48,14 @@ async fn backlog_of_slow_records_is_committed_incrementally() {
     // 1000 records take twice the transaction timeout.
     let starting = KafkaStreams::builder("slow")
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .transaction_timeout(Duration::from_secs(1))
+        .transaction_timeout(Duration::from_secs(3))
         .state_dir(dir.path());
-    let app = start_app(starting, &cluster, slow_topology(Duration::from_millis(2))).await;
-    let start = Instant::now();
-    let mut done = 0;
-    while done < 3_000 && start.elapsed() < Duration::from_secs(25) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        done = records_in(&cluster, "out", Isolation::ReadCommitted);
+    let app = start_app(starting, &cluster, slow_topology(Duration::from_millis(6))).await;
+    for offset in [1_000, 2_000, 3_000] {
+        let is_committed = || committed(&cluster).iter().sum::<i64>() >= offset;
+        until("1000 more records are committed", is_committed).await;
     }
+    let done = records_in(&cluster, "out", Isolation::ReadCommitted);
     let metrics = app.metrics();
     app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     assert_eq!(done, 3_000, "results are missing: {metrics:?}");
@@ -85,14 +84,11 @@ async fn close_finishes_the_current_record_and_commits() {
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow").state_dir(dir.path());
     let app = start_app(app, &cluster, slow_topology(Duration::from_millis(20))).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let start = Instant::now();
-    let closed = app.close(CloseOptions::default().timeout(Duration::from_secs(5))).await;
-    let (took, committed) = (start.elapsed(), committed(&cluster));
-    let what =
-        format!("after 2 s of work closing took {took:.1?} and returned {closed:?}; committed offsets: {committed:?}");
-    assert!(closed.is_ok() && took < Duration::from_secs(5), "{what}");
-    assert!(committed.iter().any(|offset| *offset >= 30), "{what}");
+    until("records are processed", || app.metrics().records_processed >= 30).await;
+    close(app).await;
+    let committed = committed(&cluster);
+    // Finishing the fetched batch would commit all 1000 records.
+    assert!(matches!(committed[..], [30..350]), "{committed:?}");
     let written = records_in(&cluster, "out", Isolation::ReadCommitted);
     assert_eq!(
         committed,
@@ -109,11 +105,10 @@ async fn slow_tasks_of_one_thread_do_not_starve_each_other() {
         .commit_interval(Duration::from_millis(100))
         .state_dir(dir.path());
     let app = start_app(app, &cluster, slow_topology(Duration::from_millis(10))).await;
-    let start = Instant::now();
-    while committed(&cluster).len() < 3 && start.elapsed() < Duration::from_secs(10) {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let (took, committed) = (start.elapsed(), committed(&cluster));
+    let served_tasks = || committed(&cluster).into_iter().filter(|offset| *offset > 0).count();
+    until("every task has committed a record", || served_tasks() == 3).await;
+    let committed = committed(&cluster);
     app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
-    assert_eq!(committed.len(), 3, "after {took:.1?}: {committed:?}");
+    // A task that kept the thread for its whole backlog would account for 1000 records.
+    assert!(committed.iter().sum::<i64>() < 1_000, "{committed:?}");
 }

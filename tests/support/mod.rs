@@ -28,7 +28,7 @@ use std::{
 
 use millstream::cluster::{
     Cluster, ConsumerConfig, Fetched, Isolation, NoopWaker, Producer, ProducerConfig, StartOffset, TopicPartition,
-    memory::MemoryCluster,
+    memory::{MemoryCluster, RequestKind},
 };
 use millstream::dsl::{
     engine::{RawRecord, Topology},
@@ -160,6 +160,15 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
         assert!(start.elapsed() < TIMEOUT, "timed out waiting: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+}
+
+/// Waits for `count` more requests of a kind. Unlike a sleep, this shows that the instances have had a chance to act.
+pub async fn wait_for_requests(cluster: &MemoryCluster, kind: RequestKind, count: u64) {
+    let target = cluster.requests(kind) + count;
+    until(&format!("{count} {kind:?} requests"), || {
+        cluster.requests(kind) >= target
+    })
+    .await;
 }
 
 /// Waits until the application has stopped, with or without an error.

@@ -171,6 +171,7 @@ impl Drop for Reader {
 
 #[derive(Default)]
 pub(crate) struct Table {
+    pub(crate) has_begun_write: bool,
     pub(crate) values: Vec<String>,
     /// The stored offsets, or `None` if this target stores none.
     pub(crate) offsets: Option<BTreeMap<String, i64>>,
@@ -231,6 +232,7 @@ impl SinkWriter for Writer {
     }
 
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        self.0.lock().has_begun_write = true;
         while self.0.lock().hangs {
             tokio::time::sleep(millis(10)).await;
         }

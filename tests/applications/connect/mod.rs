@@ -29,6 +29,12 @@ fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
 }
 
+/// Counts the splits and sink partitions that have reported an error.
+fn parts_with_errors(app: &KafkaStreams) -> usize {
+    let parts = app.metrics_handle().report().connectors;
+    parts.iter().filter(|part| part.last_error.is_some()).count()
+}
+
 fn copy_topology() -> Topology {
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("in").to("out");

@@ -53,6 +53,10 @@ async fn unavailable_target_lags_and_catches_up() {
     env.write(0..3_000);
     let app = env.start(env.app("a").sink("out", target.clone())).await;
     until("the topology has run", || env.numbers("out").len() == 3_000).await;
+    until("every partition has failed", || {
+        parts_with_errors(&app) == PARTITIONS as usize
+    })
+    .await;
     let error = app.until_caught_up(millis(500)).await.unwrap_err();
     assert_error(
         &error,
@@ -114,6 +118,8 @@ async fn sink_holds_two_batches_while_its_target_hangs_and_none_while_it_is_down
         until("the sink has started", || target.lock().attempts > 0).await;
         let records = (0..5_000).map(|n| ("key".to_owned(), n.to_string()));
         env.cluster.write("single", StringSerde, StringSerde, records).unwrap();
+        until("the first batch hangs", || !hangs || target.lock().has_begun_write).await;
+        // A sink without a limit would buffer more records meanwhile.
         tokio::time::sleep(millis(300)).await;
         delete_all(&env, "single");
         target.lock().error = None;

@@ -5,6 +5,8 @@ use millstream::{
     partition_of,
 };
 
+use millstream::cluster::memory::RequestKind;
+
 use super::{fakes::now_ms, *};
 
 fn message_with(n: usize, change: impl FnOnce(&mut Message)) -> Message {
@@ -156,6 +158,7 @@ async fn until_caught_up_reports_an_outage_and_the_source_recovers() {
     app.until_caught_up(TIMEOUT).await.unwrap();
     broker.lock().error = Some(ConnectError::unavailable("connection refused"));
     broker.publish((60..120).map(message));
+    until("the source has failed", || parts_with_errors(&app) > 0).await;
     let error = app.until_caught_up(millis(700)).await.unwrap_err();
     assert_error(
         &error,
@@ -180,9 +183,11 @@ async fn max_lag_pauses_reading() {
     tokio::time::sleep(millis(200)).await;
     broker.publish((0..40).map(message));
     until("the first messages are stored", || broker.lock().acknowledged == 40).await;
-    tokio::time::sleep(millis(1_200)).await;
+    let is_paused = || app.metrics_handle().report().connectors[0].state == "paused";
+    until("the source pauses", is_paused).await;
     broker.publish((40..80).map(message));
-    tokio::time::sleep(millis(300)).await;
+    // The source fetches the committed offsets each time it checks the lag.
+    support::wait_for_requests(&env.cluster, RequestKind::FetchOffsets, 2).await;
     assert_eq!(broker.lock().delivered, 40);
     app.handle().resume().unwrap();
     app.until_caught_up(TIMEOUT).await.unwrap();
