@@ -4,8 +4,6 @@
 
 mod support;
 
-use std::time::{Duration, Instant};
-
 use millstream::{
     Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     client::ClusterExt,
@@ -129,9 +127,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         let broken = start_app(app(dir.path()), &cluster, copy_lines(TimestampExtractor::Record)).await;
         // Write the records after start-up. Otherwise `start_on` might itself fail with the error.
         send_between_valid_records(&cluster, bad);
-        let start = Instant::now();
         until(bad.name, || broken.state().is_final()).await;
-        assert!(start.elapsed() < Duration::from_secs(30));
         let error = broken.error().unwrap();
         assert_eq!(error.kind(), ErrorKind::Processing, "{}: {error}", bad.name);
         let ctx = error.context();
@@ -243,14 +239,11 @@ async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout(
         .state_dir(dir.path());
     let _app = start_app(app, &cluster, builder.build().unwrap()).await;
     let location = "task 0_0, operator resize, topic photos, partition 0, offset 1";
-    let start = Instant::now();
-    while !log::captured()
-        .lines()
-        .any(|line| line.contains("WARN") && line.contains(location))
-    {
-        assert!(start.elapsed() < seconds(20), "no warning names the operator");
-        tokio::time::sleep(millis(100)).await;
-    }
+    let is_warning = |line: &str| line.contains("WARN") && line.contains(location);
+    until("a warning names the operator", || {
+        log::captured().lines().any(is_warning)
+    })
+    .await;
 }
 
 #[tokio::test]
