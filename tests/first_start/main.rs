@@ -66,7 +66,9 @@ async fn start_on_many_partitions_logs_few_lines() {
     )
     .await;
     app.until_caught_up(seconds(60)).await.unwrap();
-    tokio::time::sleep(millis(2_200)).await;
+    for delayed_line in ["are running tasks=24", "dropped records"] {
+        support::until(delayed_line, || log::captured().contains(delayed_line)).await;
+    }
     let text = log::captured();
     let lines = |level| text.lines().filter(|line| line.contains(level)).collect::<Vec<_>>();
     let (info, warnings) = (lines(" INFO "), lines(" WARN "));
