@@ -46,14 +46,8 @@ async fn assert_rolling_restart_completes_lists(guarantee: ProcessingGuarantee) 
             .filter(|length| *length != 2)
             .count()
     };
-    for _ in 0..30 {
-        new.until_caught_up(env.time_left()).await.unwrap();
-        if incomplete_lists() == 0 {
-            return;
-        }
-        tokio::time::sleep(millis(100)).await;
-    }
-    assert_eq!(incomplete_lists(), 0, "groups whose list still has one row");
+    new.until_caught_up(env.time_left()).await.unwrap();
+    env.until("every list has two rows", || incomplete_lists() == 0).await;
 }
 
 #[tokio::test]
