@@ -202,10 +202,9 @@ fn lost_connection_fails_pending_requests_and_reconnects() {
 #[test]
 fn unresponsive_broker_times_out_at_the_earliest_deadline() {
     let port = broker(|_| Reply::Silence);
-    let start = Instant::now();
-    let responses = Client::new(&[port]).send_requests(&[10_000, 300]);
+    // `poll_until` fails long before the first request reaches its own deadline.
+    let responses = Client::new(&[port]).send_requests(&[600_000, 300]);
     assert_eq!(responses, [(0, Err(TIMED_OUT)), (1, Err(TIMED_OUT))]);
-    assert!(start.elapsed() < Duration::from_secs(5));
 }
 
 #[test]

@@ -8,6 +8,8 @@ use super::{
 };
 
 const SHORT_TIMEOUT: (&str, &str) = ("request.timeout.ms", "1500");
+/// For tests in which no request may time out, even if the mock broker is descheduled.
+const TOLERANT_TIMEOUT: (&str, &str) = ("request.timeout.ms", "4000");
 
 #[test]
 fn topics_are_created_and_deleted_at_the_controller_wherever_it_moves() {
@@ -93,9 +95,9 @@ fn the_request_timeout_of_producers_overrides_the_common_one() {
 #[test]
 fn a_response_that_is_still_arriving_does_not_time_out() {
     let mock = Mock::start(0);
-    let cluster = mock.connect(&[0], &[SHORT_TIMEOUT]);
+    let cluster = mock.connect(&[0], &[TOLERANT_TIMEOUT]);
     for api in [ApiKey::OffsetCommit, ApiKey::Produce] {
-        mock.inject(api, Fault::Trickle(Duration::from_secs(2)));
+        mock.inject(api, Fault::Trickle(Duration::from_secs(5)));
     }
     std::thread::scope(|scope| {
         scope.spawn(|| commit(&mut *group(&cluster)).unwrap());
@@ -107,8 +109,8 @@ fn a_response_that_is_still_arriving_does_not_time_out() {
 #[test]
 fn throttled_time_does_not_count_towards_the_request_timeout() {
     let mock = Mock::start(0);
-    let mut producer = producer(&mock.connect(&[0], &[SHORT_TIMEOUT]), None);
-    mock.inject(ApiKey::Produce, Fault::Throttle(2_000));
+    let mut producer = producer(&mock.connect(&[0], &[TOLERANT_TIMEOUT]), None);
+    mock.inject(ApiKey::Produce, Fault::Throttle(5_000));
     write(&mut *producer, 1).unwrap();
     let connections = mock.count(0, ApiKey::ApiVersions);
     write(&mut *producer, 1).unwrap();
@@ -118,10 +120,10 @@ fn throttled_time_does_not_count_towards_the_request_timeout() {
 #[test]
 fn idle_time_does_not_count_towards_the_delivery_timeout() {
     let mock = Mock::start(0);
-    let properties = [SHORT_TIMEOUT, ("delivery.timeout.ms", "2000")];
+    let properties = [TOLERANT_TIMEOUT, ("delivery.timeout.ms", "4500")];
     let mut producer = producer(&mock.connect(&[0], &properties), None);
     write(&mut *producer, 8).unwrap();
-    std::thread::sleep(Duration::from_millis(2_100));
+    std::thread::sleep(Duration::from_millis(4_600));
     write(&mut *producer, 8).unwrap();
     assert_eq!(mock.state().sequences, [2; 8]);
 }
