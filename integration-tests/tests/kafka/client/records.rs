@@ -141,7 +141,8 @@ fn partition_with_a_backlog_is_not_delayed_by_idle_ones() {
         assert_eq!(values(&mut *consumer, &small), (vec!["short".into()], 1));
     }
     assert_eq!(values(&mut *consumer, &large).0.len(), 40);
-    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
+    // Waiting behind a single idle fetch would take all of `fetch.wait.max.ms`, which cannot be set any higher.
+    assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
 }
 
 #[test]

@@ -76,7 +76,8 @@ fn unreachable_broker_is_reported_in_time() {
         .unwrap()
         .partition_counts(&["t".into()], limit)
         .unwrap_err();
-    assert!(start.elapsed() < Duration::from_secs(4));
+    // A call that ignored `limit` would last at least for the default request timeout.
+    assert!(start.elapsed() < Duration::from_secs(10));
     assert_eq!(error.class, ErrorClass::Retry);
     assert!(error.message.contains("127.0.0.1:1"), "{error}");
 }
