@@ -2,7 +2,7 @@
 #   docker compose --file deploy/compose.yaml up --build
 services:
   kafka:
-    image: apache/kafka:4.3.1
+    image: apache/kafka:4.4.0
     environment:
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller

@@ -4,7 +4,7 @@
 mod extended {
     use millstream::cluster::{Cluster, GroupKind};
     use millstream::prelude::*;
-    use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
+    use millstream_integration_tests::kafka::{KAFKA_VERSION, KafkaServer, ServerConfig};
 
     /// Starts two instances, checks that both join a group of the `expected` kind, and closes them. If `first` is set,
     /// the first instance starts earlier and uses that protocol.
@@ -44,8 +44,17 @@ mod extended {
     fn protocol_follows_the_group_or_else_the_cluster() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(run(&server("3.9.1"), "new", None, GroupKind::Classic));
-        let server = server("4.3.1");
-        runtime.block_on(async {
+        run_with_streams_groups(KAFKA_VERSION);
+    }
+
+    #[test]
+    fn protocol_follows_the_group_on_kafka_4_3() {
+        run_with_streams_groups("4.3.1");
+    }
+
+    fn run_with_streams_groups(version: &str) {
+        let server = server(version);
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
             run(&server, "new", None, GroupKind::Streams).await;
             run(&server, "old", Some(GroupProtocol::Classic), GroupKind::Classic).await;
             // The group is empty now.

@@ -3,7 +3,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// Version of the Apache Kafka that is tested against.
-pub const KAFKA_VERSION: &str = "4.3.1";
+pub const KAFKA_VERSION: &str = "4.4.0";
 
 /// An Apache Kafka release, 2.8 or newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ impl Version {
 
 impl Default for Version {
     fn default() -> Self {
-        KAFKA_VERSION.parse().unwrap_or(Self([4, 3, 1]))
+        KAFKA_VERSION.parse().unwrap_or(Self([4, 4, 0]))
     }
 }
 

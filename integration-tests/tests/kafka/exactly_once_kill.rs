@@ -178,6 +178,14 @@ mod extended {
     use super::*;
 
     #[test]
+    fn twenty_kills_in_a_streams_group_on_kafka_4_3_cause_no_loss_or_duplicates() {
+        let config = ServerConfig::new(1)
+            .version("4.3.1".parse().unwrap())
+            .streams_session_timeout(Duration::from_secs(3));
+        kill_twenty_times(&config, &[]);
+    }
+
+    #[test]
     fn twenty_kills_in_a_classic_group_cause_no_loss_or_duplicates() {
         let config = ServerConfig::new(1)
             .version("3.9.1".parse().unwrap())

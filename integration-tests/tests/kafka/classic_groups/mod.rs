@@ -37,7 +37,7 @@ fn run(access: &Access, scenarios: impl IntoIterator<Item = (&'static str, Scena
 }
 
 #[test]
-fn scenarios_pass_on_kafka_4_3() {
+fn scenarios_pass_on_the_default_broker() {
     let server = KafkaServer::shared().unwrap();
     run(server.access(), COMMON_SCENARIOS);
 }
@@ -64,6 +64,12 @@ mod extended {
             server.stop_broker(0).unwrap();
             server.start_broker(0).unwrap();
         });
+    }
+
+    #[test]
+    fn scenarios_pass_on_kafka_4_3() {
+        let server = KafkaServer::start_with(&config("4.3.1")).unwrap();
+        run(server.access(), COMMON_SCENARIOS);
     }
 
     fn run_with_max_versions(highest: &'static [(i16, i16)]) {
