@@ -184,7 +184,7 @@ fn check_copartitioned(topology: &Topology, counts: &[(String, i32)]) -> Result<
     Ok(())
 }
 
-/// Returns the error for a pattern source, which streams groups do not support as of Kafka 4.3.
+/// Returns the error for a pattern source, which streams groups do not support as of Kafka 4.4.
 pub(crate) fn patterns_unsupported() -> Error {
     Error::new(
         ErrorKind::Topology,

@@ -30,7 +30,7 @@ pub(crate) fn encode_request(group_id: &str, request: &HeartbeatRequest, out: &m
     put_string(out, &request.member_id);
     out.put_i32(request.member_epoch);
     out.put_i32(request.endpoint_epoch);
-    put_nullable_string(out, None); // instance id: static membership does not exist yet
+    put_nullable_string(out, None); // instance id: brokers before 4.4 reject static members
     put_nullable_string(out, None); // rack id
     out.put_i32(request.rebalance_timeout_ms);
     match &request.topology {
@@ -52,7 +52,7 @@ pub(crate) fn encode_request(group_id: &str, request: &HeartbeatRequest, out: &m
         Some(tags) => put_array(out, tags, put_pair),
         None => put_varint(out, 0),
     }
-    put_varint(out, 0); // task offsets: not supported by brokers yet
+    put_varint(out, 0); // task offsets: optional, and rejected by brokers before 4.4
     put_varint(out, 0); // task end offsets
     out.put_u8(u8::from(request.shutdown_application));
     put_tags(out);

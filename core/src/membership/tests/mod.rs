@@ -446,3 +446,32 @@ fn application_shutdown_is_requested_and_reported() {
         Some(StatusCode::ShutdownApplication)
     );
 }
+
+/// From Kafka 4.4, one response can promote or demote a task. Older brokers first wait for its revocation.
+#[test]
+fn task_that_changes_role_in_one_response_is_revoked_before_it_is_assigned() {
+    let standby = TaskLists {
+        standby: vec![TaskId::new(0, 0)],
+        ..TaskLists::default()
+    };
+    let demotion = HeartbeatResponse {
+        member_epoch: 2,
+        heartbeat_interval_ms: 5_000,
+        status: Vec::new(),
+        assigned: Some(standby.clone()),
+        endpoint_epoch: 0,
+    };
+    let mut script = Script::settled(&[0]);
+    script.wake().step(Some(Ok(demotion)));
+    script.expect(&["1002 beat 2", "1002 REVOKE [0_0]"]);
+    script.owns(&[]).respond(2, None);
+    script.expect(&["1002 ASSIGN standby[0_0]", "1002 beat 2"]);
+    script.member.acknowledge(standby);
+    script.step(None).expect(&["1003 beat 2 owned standby[0_0]"]);
+
+    script.respond(3, Some(&[0])).expect(&["1004 REVOKE standby[0_0]"]);
+    script.owns(&[]).respond(3, None);
+    script.expect(&["1004 ASSIGN [0_0]", "1004 beat 3"]);
+    script.owns(&[0]).respond(3, None).expect(&["1005 beat 3 owned [0_0]"]);
+    assert!(script.member.is_settled());
+}
