@@ -82,6 +82,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
         |_, value| value == "86400000"),
     row("rocksdb.config.setter", "state_memory_bytes(..)", ANY_VALUE),
     row("enable.transactional.statestores", "nothing: state on disk is always that of a commit", ANY_VALUE),
+    row("default.interactive.query.isolation.level", "nothing: queries always read committed state", ANY_VALUE),
     row("state.cleanup.dir.max.age.ms", "state_cleanup_delay(..)", ANY_VALUE),
     row("allow.os.group.write.access", "the permissions of the folder that state_dir(..) names", ANY_VALUE),
     row("task.timeout.ms", "KafkaStreams::stall(), which reports stalled tasks", ANY_VALUE),

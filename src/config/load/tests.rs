@@ -353,7 +353,8 @@ fn oversized_or_missing_file_is_rejected() {
 const JAVA_PROPERTIES: &str = "acceptable.recovery.lag allow.os.group.write.access application.id application.server \
     auto.include.jmx.reporter bootstrap.servers buffered.records.per.partition built.in.metrics.version \
     cache.max.bytes.buffering client.id client.tag.zone commit.interval.ms config.providers connections.max.idle.ms \
-    default.client.supplier default.deserialization.exception.handler default.dsl.store default.key.serde \
+    default.client.supplier default.deserialization.exception.handler default.dsl.store \
+    default.interactive.query.isolation.level default.key.serde \
     default.list.key.serde.inner default.list.key.serde.type default.list.value.serde.inner \
     default.list.value.serde.type default.production.exception.handler default.timestamp.extractor default.value.serde \
     default.windowed.key.serde.inner default.windowed.value.serde.inner deserialization.exception.handler \
