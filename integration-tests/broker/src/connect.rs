@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::error::{Context, Result};
-use super::jars::{download, kafka_libs, libs, once};
+use super::error::{Context, HarnessError, Result};
+use super::jars::{download, kafka_libs, kafka_libs_of, libs, once};
 use super::ports::free_ports;
 use super::server::Server;
-use super::version::KAFKA_VERSION;
 
 /// The Debezium plugins and their versions. Later versions of the JDBC sink cannot be resolved from Maven Central.
 const PLUGINS: [(&str, &str); 2] = [
@@ -20,6 +19,8 @@ const PLUGINS: [(&str, &str); 2] = [
 /// The name prefixes of jars that the worker provides. They are removed from plugins, where they would conflict.
 const PROVIDED_JAR_PREFIXES: [&str; 3] = ["kafka-", "connect-", "jackson-"];
 const CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+/// The version of MirrorMaker that the manual describes.
+const MIRROR_VERSION: &str = "4.3.1";
 const MIRROR_SETTINGS: &str = "
     source.cluster.alias=source
     target.cluster.alias=target
@@ -57,9 +58,10 @@ impl ConnectWorker {
                  source.cluster.bootstrap.servers={source}\ntarget.cluster.bootstrap.servers={target}\n{MIRROR_SETTINGS}"
             )
         });
-        let mirror = [("org.apache.kafka", "connect-mirror", KAFKA_VERSION)];
-        let mirror = libs(&format!("connect-mirror-{KAFKA_VERSION}"), &mirror)?;
-        Self::with_libraries(target, &connectors, &[], &[kafka_libs()?, mirror])
+        let mirror = [("org.apache.kafka", "connect-mirror", MIRROR_VERSION)];
+        let mirror = libs(&format!("connect-mirror-{MIRROR_VERSION}"), &mirror)?;
+        let worker = kafka_libs_of(MIRROR_VERSION.parse().map_err(HarnessError::Unsupported)?)?;
+        Self::with_libraries(target, &connectors, &[], &[worker, mirror])
     }
 
     fn with_libraries(

@@ -1,11 +1,9 @@
 //! Tests how sources deduplicate redelivered messages, handle invalid messages and apply back-pressure.
 
 use millstream::{
-    cluster::{Cluster, NoopWaker, ProducerConfig, Step},
+    cluster::{Cluster, NoopWaker, ProducerConfig, Step, memory::RequestKind},
     partition_of,
 };
-
-use millstream::cluster::memory::RequestKind;
 
 use super::{fakes::now_ms, *};
 

@@ -79,7 +79,7 @@ fn few_transactions_abort_under_a_tight_producer_quota() {
         .args(["-XX:TieredStopAtLevel=1", "-cp"])
         .arg(kafka_libs().unwrap().join("*"))
         .args([
-            "kafka.admin.ConfigCommand",
+            "org.apache.kafka.tools.ConfigCommand",
             "--bootstrap-server",
             server.bootstrap(),
             "--alter",
