@@ -5,7 +5,7 @@ use millstream::{
     replay::{MemoryInput, MemoryOutput, Replay},
 };
 
-use super::{log, rerun_in_child_process};
+use super::{log, rerun_in_child_process, support};
 
 fn lines_with(text: &str) -> Vec<String> {
     let log = log::captured();
@@ -85,4 +85,18 @@ async fn sink_that_keeps_the_last_value_of_a_changed_key_gets_a_warning() {
     app.close(CloseOptions::default()).await.unwrap();
     let warnings = lines_with("outdated value");
     assert!(warnings.len() == 1 && warnings[0].contains("new-key"), "{warnings:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_start_is_reported_once_with_one_remedy() {
+    if rerun_in_child_process("warnings::failed_start_is_reported_once_with_one_remedy", 1) {
+        return;
+    }
+    log::start_capture();
+    let (dir, port) = (tempfile::tempdir().unwrap(), support::old_broker::start(false));
+    let app = support::app(dir.path()).bootstrap_servers(format!("127.0.0.1:{port}"));
+    let app = app.group_protocol(GroupProtocol::Streams).stream_threads(2);
+    let error = format!("{:?}", app.start(support::word_count()).await.unwrap_err());
+    let remedies = error.matches("GroupProtocol::Classic").count();
+    assert_eq!((remedies, lines_with("ERROR millstream")), (1, Vec::new()), "{error}");
 }

@@ -58,6 +58,17 @@ fn fraud_is_detected_exactly_once() {
     run_fraud_on(&KafkaServer::shared().unwrap(), &["--exactly-once"]);
 }
 
+#[test]
+fn the_demo_of_the_readme_runs_on_a_broker_without_streams_groups() {
+    let readme = std::fs::read_to_string("../README.md").unwrap();
+    let (_, command) = readme
+        .split_once("cargo xtask demo -- --bootstrap localhost:9092 --generate")
+        .unwrap();
+    let options = command.split(['#', '\n']).next().unwrap().split_whitespace();
+    let server = KafkaServer::start_with(&ServerConfig::new(1).version("3.9.1".parse().unwrap())).unwrap();
+    run_fraud_on(&server, &Vec::from_iter(options));
+}
+
 /// Runs two more instances alongside the one that generates the input.
 fn run_with_two_more_instances<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance) -> T {
     block_on(async {

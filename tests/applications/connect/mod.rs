@@ -7,6 +7,7 @@ mod deployments;
 mod event_time;
 mod fakes;
 mod monitoring;
+mod outages;
 mod sinks;
 mod sources;
 
