@@ -36,7 +36,7 @@ pub enum Recovery {
     },
 }
 
-/// A connection to one split. The runtime drops the reader after any error, and may drop it during a call. The system
+/// A connection to one split. The runtime drops the reader after any of its errors, and may drop it during a call. The system
 /// must then redeliver all unacknowledged messages.
 #[async_trait]
 pub trait SourceReader: Send {
@@ -85,6 +85,9 @@ pub struct Batch {
     pub caught_up: bool,
     /// The number of messages that are still waiting, if the system reports it.
     pub backlog: Option<u64>,
+    /// The most times that any of the messages was delivered before, if the system deletes messages at a delivery limit.
+    /// From 3, a batch that cannot be written stalls the source instead of stopping the instance.
+    pub redeliveries: u32,
 }
 
 /// A message of another system. Start from the default, and set its fields.

@@ -58,6 +58,17 @@ pub(super) fn from_delivery(delivery: Delivery) -> Message {
     message
 }
 
+/// Returns how often a quorum queue has delivered the message before.
+pub(super) fn redeliveries(delivery: &Delivery) -> Option<u32> {
+    // On a first delivery, the header can only be the publisher's.
+    let headers = delivery
+        .properties
+        .headers()
+        .as_ref()
+        .filter(|_| delivery.redelivered)?;
+    json(headers.inner().get("x-delivery-count")?).as_u64()?.try_into().ok()
+}
+
 fn header(value: &AMQPValue) -> Option<Vec<u8>> {
     match value {
         AMQPValue::LongString(text) => Some(text.as_bytes().into()),

@@ -134,6 +134,7 @@ impl SourceReader for Reader {
             && let Some(delivery) = self.received.pop_front()
         {
             (bytes, last_tag) = (bytes + delivery.data.len(), Some(delivery.delivery_tag));
+            batch.redeliveries = batch.redeliveries.max(message::redeliveries(&delivery).unwrap_or(0));
             batch.messages.push(message::from_delivery(delivery));
         }
         self.unacknowledged.extend(last_tag);

@@ -21,7 +21,10 @@ impl Client {
 
     /// Declares a durable queue, and a direct exchange of the same name that routes the keys `a` and `b` to it.
     pub(crate) async fn declare(&self, name: &str, kind: &str) {
-        let mut arguments = FieldTable::new();
+        self.declare_with(name, kind, FieldTable::new()).await;
+    }
+
+    pub(crate) async fn declare_with(&self, name: &str, kind: &str, mut arguments: FieldTable) {
         arguments.insert("x-queue-type".try_into().unwrap(), kind.into());
         let queue = QueueDeclareArguments::durable_client_named(name)
             .arguments(arguments)

@@ -4,6 +4,7 @@
 mod bad_input;
 mod behaviour;
 mod client;
+mod delivery_limit;
 #[macro_use]
 #[path = "../harness/mod.rs"]
 mod harness;

@@ -76,7 +76,7 @@ impl Application {
         })
     }
 
-    async fn start(&self, builder: KafkaStreamsBuilder) -> millstream::Result<KafkaStreams> {
+    pub(crate) async fn start(&self, builder: KafkaStreamsBuilder) -> millstream::Result<KafkaStreams> {
         let topology = StreamsBuilder::new();
         topology.stream::<String, Option<String>>(TOPIC).for_each(|_, _| {});
         builder.start_on(self.cluster.clone(), topology.build().unwrap()).await

@@ -11,6 +11,8 @@ use super::server::Server;
 const START_LIMIT: Duration = Duration::from_secs(180);
 /// The real start script. The `rabbitmq-server` on the `PATH` would switch to the system-wide user and directories.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
+/// The variable that names the start script of another installation, whose Erlang must be on the `PATH`.
+const OTHER_SCRIPT: &str = "MILLSTREAM_TEST_RABBITMQ";
 const PATH_VARIABLES: [&str; 6] = [
     "CONF_ENV_FILE",
     "CONFIG_FILE",
@@ -66,7 +68,7 @@ impl RabbitServer {
         self.server = None;
         let dir = self.dir.path();
         let child = self
-            .command(SCRIPT)
+            .command(std::env::var(OTHER_SCRIPT).as_deref().unwrap_or(SCRIPT))
             .envs(PATH_VARIABLES.map(|name| (format!("RABBITMQ_{name}"), dir.join(name))))
             .env("RABBITMQ_LOG_BASE", dir)
             .env("RABBITMQ_NODENAME", "rabbit@localhost")

@@ -38,7 +38,7 @@ impl TimeLimits {
         })
     }
 
-    fn check(self, time: i64, now_ms: i64) -> Result<i64, String> {
+    pub(super) fn check(self, time: i64, now_ms: i64) -> Result<i64, String> {
         let problem = match time {
             ..0 => "is negative",
             // Kafka would soon delete the record, and the external system drops its copy once it is acknowledged.

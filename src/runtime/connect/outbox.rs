@@ -148,6 +148,13 @@ impl Outbox {
         });
     }
 
+    /// Marks each record for the topic as invalid if `check` finds a problem with its timestamp.
+    pub(super) fn check_timestamps(&mut self, check: impl Fn(i64) -> Option<String>) {
+        for item in self.items.iter_mut().filter(|item| item.target == Target::Topic) {
+            item.problem = item.problem.take().or_else(|| check(item.record.timestamp));
+        }
+    }
+
     pub(super) fn count(&self, target: Target) -> u64 {
         self.items.iter().filter(|item| item.target == target).count() as u64
     }

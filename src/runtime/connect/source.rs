@@ -2,8 +2,11 @@
 //!
 //! The worker first *claims* the split: it fences the previous owner and reads the split's position and message IDs
 //! from the positions topic. It then opens a reader, commits one batch while it reads the next, and acknowledges a
-//! batch to the external system after its commit. If the outcome of a commit is unknown, it claims the split again. The
-//! stored position or IDs then determine which messages are new.
+//! batch to the external system after its commit. After a failure it claims the split again, and the stored position
+//! shows whether the commit has succeeded.
+//!
+//! A queue may delete a message after a number of deliveries, and closing a reader uses one up. So a failed transaction
+//! is retried with the same reader. If the reader is lost, no other is opened until that transaction has committed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -52,6 +55,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 const SCAN_POLL: Duration = Duration::from_millis(5);
 const POLL: Duration = Duration::from_millis(50);
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
+/// From this many [redeliveries](crate::connect::Batch::redeliveries), a batch that cannot be written stalls the split
+/// instead of stopping the instance. A supervisor would restart it until the queue deletes the messages.
+const MAX_REDELIVERIES: u32 = 3;
 
 /// The scan of the positions topic with which a new owner reads the split's stored state.
 struct Claim {
@@ -167,13 +173,8 @@ impl SourceWorker {
     fn claim(&mut self, cx: &mut Context, args: StepArgs) -> AttemptResult {
         let (b, split) = (&cx.blueprint, &mut self.split);
         if self.writer.is_none() {
-            // `at` is monotonic, but heartbeats have wall-clock times. Convert it now, in case the clock was set back.
-            let is_confirmed = |at| {
-                let since_ms = before(args.now.wall_ms, args.now.elapsed.saturating_sub(at));
-                b.owners.assignment().is_active_since(args.task, since_ms)
-            };
             if args.now.elapsed < self.retry.next_attempt_at
-                || !self.ownership_doubted_at.is_none_or(is_confirmed)
+                || !self.ownership_doubted_at.is_none_or(|at| is_owner_since(cx, args, at))
                 || args.is_stopping
             {
                 return Err(Failure::Unfinished(POLL));
@@ -207,8 +208,15 @@ impl SourceWorker {
         });
         self.status
             .update(|status| status.complete_to_ms = position.watermark_ms);
-        // If the stored position is unchanged, keep the reader and its batches: they are still the next to commit.
-        if self.stored.as_ref().is_none_or(|stored| stored.position != position) {
+        if self.stored.as_ref().is_some_and(|stored| stored.position == position) {
+            // The batches of the reader are still the next to commit, but have aged.
+            let check = |time| split.limits.check(time, args.now.wall_ms).err();
+            self.transaction
+                .iter_mut()
+                .for_each(|t| t.outbox.check_timestamps(check));
+        } else if self.transaction.as_ref().is_some_and(|t| t.is_stored(&position, ids)) {
+            self.on_transaction_committed(args.now);
+        } else {
             let mut all = StoredIds::new(match split.plan.options.adapter.recovery() {
                 Recovery::Redelivery { window } => window,
                 Recovery::Position => Duration::ZERO,
@@ -268,9 +276,14 @@ impl SourceWorker {
     }
 
     /// Handles a failure of [`write`](Self::write). Returns how long to wait.
-    fn recover(&mut self, cx: &Context, failure: Failure, now: Now) -> Result<Duration> {
-        // After this timeout the coordinator has aborted the transaction, and a new owner may need the messages.
-        let timeout = cx.blueprint.config.transaction_timeout + TIMEOUT_MARGIN;
+    fn recover(&mut self, cx: &Context, failure: Failure, args: StepArgs) -> Result<Duration> {
+        let (now, transaction_timeout) = (args.now, cx.blueprint.config.transaction_timeout);
+        // After this timeout the coordinator has aborted the transaction.
+        let timeout = transaction_timeout + TIMEOUT_MARGIN;
+        if self.retry.failures > 0 && !is_owner_since(cx, args, now.elapsed.saturating_sub(timeout)) {
+            // A new owner may need the messages.
+            self.reader = None;
+        }
         let (error, is_fatal) = match failure {
             Failure::Unfinished(wait) => {
                 self.pending_since = None;
@@ -282,21 +295,32 @@ impl SourceWorker {
             Failure::Pending(error) | Failure::Retriable(error) => (error, false),
             Failure::Fatal(error) => (error, true),
         };
+        let has_timed_out = self
+            .pending_since
+            .is_some_and(|at| now.elapsed >= at + transaction_timeout);
         let refused = self.writer.take().map(SourceWriter::into_refused).unwrap_or_default();
         (self.claim, self.pending_since) = (None, None);
         if self.transaction.as_mut().is_some_and(|t| t.outbox.rewind(&refused)) {
-            // Keep the reader, because the external system would only deliver the same message again.
             report(&self.status, &error);
             return Ok(Duration::ZERO);
         }
-        if is_fatal {
-            return Err(error);
-        }
-        if error.kind() == ErrorKind::Migrated || self.retry.failures > 0 {
+        let error = match &self.transaction {
+            _ if !is_fatal => error,
+            Some(transaction) if transaction.redeliveries >= MAX_REDELIVERIES => {
+                let stall = "the source stalls, because further restarts would reach the queue's delivery limit";
+                Error::new(error.kind(), format!("{stall}: {error}"))
+            }
+            _ => return Err(error),
+        };
+        let is_fenced = error.kind() == ErrorKind::Migrated;
+        if is_fenced || self.retry.failures > 0 {
             self.ownership_doubted_at = Some(now.elapsed);
         }
+        // The coordinator also fences a transaction that times out. Otherwise a new owner waits for the messages.
+        if is_fenced && !has_timed_out && self.retry.failures == 0 {
+            (self.reader, self.transaction) = (None, None);
+        }
         self.retry.record_failure(&self.status, &error, now.elapsed);
-        (self.reader, self.transaction) = (None, None);
         Ok(POLL)
     }
 
@@ -343,6 +367,13 @@ impl SourceWorker {
     }
 }
 
+/// Returns whether a heartbeat that was sent at `at` or later has confirmed that this instance owns the split.
+fn is_owner_since(cx: &Context, args: StepArgs, at: Duration) -> bool {
+    // `at` is monotonic, but heartbeats have wall-clock times. Convert it now, in case the clock was set back.
+    let since_ms = before(args.now.wall_ms, args.now.elapsed.saturating_sub(at));
+    cx.blueprint.owners.assignment().is_active_since(args.task, since_ms)
+}
+
 impl Reader {
     fn open(cx: &Context, split: &Split, position: &Position) -> Self {
         let (source, name, resume) = (
@@ -382,7 +413,7 @@ impl Worker for SourceWorker {
         }
         let wait = match self.write(cx, args) {
             Ok(()) => IDLE_INTERVAL,
-            Err(failure) => (self.recover(cx, failure, now)).map_err(|error| in_split(error, &self.split))?,
+            Err(failure) => (self.recover(cx, failure, args)).map_err(|error| in_split(error, &self.split))?,
         };
         if !args.is_stopping {
             return Ok(Next::WaitUntil(self.read(cx, now)?.min(now.elapsed + wait)));

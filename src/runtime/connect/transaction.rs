@@ -1,7 +1,7 @@
 //! The Kafka transaction that writes one batch of a source, together with its message IDs and the new position of its
 //! *split*. A split is a part of a source that is read independently.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use rustc_hash::FxHashSet;
 
@@ -57,6 +57,7 @@ pub(super) struct Transaction {
     expired: ExpiredBatchCounts,
     /// The number of messages in the batch, including duplicates and invalid ones.
     pub(super) messages: u64,
+    pub(super) redeliveries: u32,
     backlog: Option<u64>,
     /// Whether the read returned all available messages. If not, `position.caught_up_ms` is carried over from an
     /// earlier commit, and may come from another instance's clock.
@@ -130,6 +131,7 @@ impl Transaction {
             ids,
             expired,
             messages,
+            redeliveries: batch.redeliveries,
             backlog: batch.backlog,
             caught_up: batch.caught_up,
             is_sent: false,
@@ -145,6 +147,13 @@ impl Transaction {
             fail_point("source-sent");
         }
         writer.commit(&VecDeque::new(), &self.position.encode(), &[])
+    }
+
+    /// Returns whether this is the split's last commit, given its stored position and its encoded IDs by sequence number.
+    /// Another owner of a queue can have committed an equal position with other messages.
+    pub(super) fn is_stored(&self, position: &Position, ids: &BTreeMap<Vec<u8>, Vec<u8>>) -> bool {
+        let own_ids = self.ids.as_ref().map(BatchIds::encode);
+        self.position == *position && own_ids.as_ref() == ids.get(&position.sequence.to_be_bytes()[..])
     }
 
     pub(super) fn update_status(&self, status: &mut Status) {

@@ -165,7 +165,7 @@ impl Cursor {
             messages: due.iter().map(|n| entries[*n].message.clone()).collect(),
             position: (!is_queue).then(|| self.next.to_string().into()),
             caught_up,
-            backlog: None,
+            ..Batch::default()
         };
         *systems.happened.entry("message redelivered").or_default() += repeated;
         self.unacknowledged.extend(Some(due).filter(|due| !due.is_empty()));

@@ -121,11 +121,9 @@ async fn message_that_outlives_the_retention_during_an_outage_is_invalid() {
     let (env, broker) = (TestEnv::with_input(&[("retention.ms", "3600000")]), Broker::queue());
     let (app, outage) = start(&env, &broker).await;
     outage.set(Fault::WritesRejected);
-    let (mut old, expiry_ms) = (message(0), now_ms() + 500);
-    old.timestamp = Some(expiry_ms - 3_600_000);
+    let mut old = message(0);
+    old.timestamp = Some(now_ms() - 3_599_000);
     broker.publish([old]);
-    until("the message is too old", || now_ms() > expiry_ms + 1_000).await;
-    outage.set(Fault::None);
     assert_error(&error_of(&app).await, ErrorKind::Processing, "retention.ms");
     assert_eq!(broker.lock().acknowledged, 0);
 }
