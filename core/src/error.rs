@@ -5,7 +5,10 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    cluster::{ClusterError, ErrorClass, codes::UNSUPPORTED_VERSION},
+    cluster::{
+        ClusterError, ErrorClass,
+        codes::{NO_STREAMS_GROUPS_ADVICE, UNSUPPORTED_VERSION},
+    },
     state::StateError,
 };
 
@@ -84,10 +87,7 @@ impl ErrorKind {
                  reset the application"
             }
             Self::BrokerUnavailable => "check bootstrap_servers, the network and the security settings",
-            Self::UnsupportedBroker => {
-                "choose group_protocol(GroupProtocol::Classic), or use Apache Kafka 4.2 or newer with streams groups \
-                 enabled"
-            }
+            Self::UnsupportedBroker => NO_STREAMS_GROUPS_ADVICE,
             Self::StateLocked => "stop the other process or choose another state directory",
             Self::State => "check permissions and free space of the state directory",
             Self::ChangelogLost => {
@@ -288,7 +288,9 @@ impl fmt::Display for Error {
         if separator == ", " {
             f.write_str(")")?;
         }
-        write!(f, "; what to do: {}", self.advice())
+        // The message of a client, or of a wrapped error, may already give the advice.
+        let advice = format!("; what to do: {}", self.advice());
+        f.write_str(if self.message.contains(&advice) { "" } else { &advice })
     }
 }
 

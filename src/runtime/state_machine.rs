@@ -85,6 +85,8 @@ struct Inner {
     /// True until a warm start is known to have processed all its history. False if there is no warm start.
     awaits_history: bool,
     has_run: bool,
+    /// Whether any stream thread has ever joined the group.
+    has_joined: bool,
     listeners: Vec<UnboundedSender<State>>,
     error: Option<Error>,
     coordinator_error: Option<String>,
@@ -110,6 +112,7 @@ impl StateMachine {
                 globals_ready: false,
                 awaits_history: false,
                 has_run: false,
+                has_joined: false,
                 listeners: Vec::new(),
                 error: None,
                 coordinator_error: None,
@@ -208,6 +211,11 @@ impl StateMachine {
         self.lock().error.clone()
     }
 
+    /// Returns whether any thread has ever joined the group. Until then, `start` has not returned an instance.
+    pub(crate) fn has_joined(&self) -> bool {
+        self.lock().has_joined
+    }
+
     /// Returns whether every thread has joined the group.
     pub(crate) fn all_joined(&self) -> bool {
         self.lock()
@@ -279,6 +287,7 @@ impl StateMachine {
             Some(slot) if *slot != thread => *slot = thread,
             _ => return,
         }
+        inner.has_joined |= matches!(thread, ThreadState::Rebalancing | ThreadState::Running);
         let alive: Vec<_> = inner.threads.iter().filter(|t| **t != ThreadState::Dead).collect();
         let running = !alive.is_empty() && alive.iter().all(|t| **t == ThreadState::Running);
         match (inner.state, running) {

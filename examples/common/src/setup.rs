@@ -23,10 +23,12 @@ pub const PARTITIONS: i32 = 6;
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Groups {
     /// Streams groups.
-    #[default]
     Streams,
     /// Classic consumer groups.
     Classic,
+    /// The protocol of the existing group, or else the newest that the brokers support.
+    #[default]
+    Auto,
 }
 
 /// Arguments of every example.
@@ -235,10 +237,11 @@ fn configure(
         .processing_guarantee(guarantee)
         .commit_interval(Duration::from_millis(100))
         .stream_threads(arguments.threads);
-    let mut builder = builder.group_protocol(match arguments.group_protocol {
-        Groups::Streams => GroupProtocol::Streams,
-        Groups::Classic => GroupProtocol::Classic,
-    });
+    let mut builder = match arguments.group_protocol {
+        Groups::Streams => builder.group_protocol(GroupProtocol::Streams),
+        Groups::Classic => builder.group_protocol(GroupProtocol::Classic),
+        Groups::Auto => builder,
+    };
     if let Some(path) = &state.path {
         builder = builder.state_dir(path);
     }

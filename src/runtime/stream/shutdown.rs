@@ -88,9 +88,17 @@ impl Shutdown {
 
     pub(super) fn fail(&mut self, tasks: &mut TaskManager, error: Error, now: Now) {
         let error = error.that_ends();
-        tracing::error!(thread = self.cx.index, error = %error, "a stream thread has failed");
+        let log = || tracing::error!(thread = self.cx.index, error = %error, "a stream thread has failed");
+        // If no thread can join, all fail with the same error, and `start` returns it.
+        let has_joined = self.cx.state.has_joined();
+        if has_joined {
+            log();
+        }
         add(&self.cx.metrics.failed_threads, 1);
         let action = (self.cx.on_error)(&error);
+        if !has_joined && action == UncaughtAction::ReplaceThread {
+            log();
+        }
         tasks.close_all(false);
         self.link.leave(action == UncaughtAction::ShutdownApplication);
         self.failing = Some(Failing {

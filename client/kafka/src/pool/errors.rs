@@ -125,9 +125,7 @@ pub(crate) fn with_partition(mut error: ClusterError, topic: &str, partition: i3
 pub(crate) fn no_streams_groups(found: &str) -> ClusterError {
     let message = format!(
         "this broker offers no streams groups ({found}), and GroupProtocol::Streams needs Kafka 4.2 or newer with streams groups \
-         enabled: choose group_protocol(GroupProtocol::Classic), which every cluster has, or \
-         use Kafka 4.2 or newer with streams groups enabled (feature streams.version at 1 and protocol `streams` in \
-         group.coordinator.rebalance.protocols)"
+         enabled; what to do: {NO_STREAMS_GROUPS_ADVICE}"
     );
     fatal(UNSUPPORTED_VERSION, message)
 }
