@@ -1,8 +1,8 @@
-//! Injected bugs of operators, for mutation tests. An optimized build without the feature `mutants` contains none.
+//! Injected bugs of operators, for mutation tests. They need the feature `mutants`.
 use std::cell::Cell;
 
-/// Whether [`inject`] has an effect in this build.
-pub const AVAILABLE: bool = cfg!(any(feature = "mutants", debug_assertions));
+/// Whether this build contains all bugs.
+pub const AVAILABLE: bool = cfg!(feature = "mutants");
 
 thread_local! {
     static INJECTED: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -20,9 +20,14 @@ pub fn plant(name: Option<&'static str>) {
 }
 
 /// Whether the bug of this name is active on the current thread.
-#[inline]
+#[inline(always)]
 pub fn is_injected(name: &str) -> bool {
     AVAILABLE && INJECTED.get() == Some(name)
+}
+
+/// The one bug that every debug build contains, because a test injects it without the feature.
+pub(crate) fn is_stamp_not_committed() -> bool {
+    (AVAILABLE || cfg!(debug_assertions)) && INJECTED.get() == Some("StampNotCommitted")
 }
 
 /// The former name of [`is_injected`].

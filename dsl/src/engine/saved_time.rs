@@ -3,7 +3,7 @@
 //! An operator such as a window or `suppress` has its own event-time *clock*. Its *stage* is the number of topics
 //! between the application's input and the operator (`time.rs`). *Due work* is output that time triggers, such as a
 //! final window result. In an ordered topology it has a *stamp*, its position in the time order (`schedule.rs`).
-use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
+use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_stamp_not_committed, time::TimedNode};
 
 /// The state that an operator with a clock needs after a restart.
 #[doc(hidden)]
@@ -25,7 +25,7 @@ impl TimedNode {
         let unfinished = self
             .scheduled
             .as_ref()
-            .filter(|_| self.is_due() && !is_injected("StampNotCommitted"));
+            .filter(|_| self.is_due() && !is_stamp_not_committed());
         SavedClock {
             newest: clock.newest.get(),
             now: clock.now(),

@@ -42,12 +42,7 @@ fn main() -> ExitCode {
             .without_time()
             .init();
     }
-    // The bugs for mutation tests of operators exist in any debug build. Those of the runtime need a cargo feature.
-    let has_mutants = match options.operators || options.combinations {
-        true => millstream::dsl::engine::mutants::AVAILABLE,
-        false => cfg!(feature = "mutants"),
-    };
-    if options.mutants && !has_mutants {
+    if options.mutants && !cfg!(feature = "mutants") {
         println!("FAILED: --mutants needs the feature `mutants`");
         return ExitCode::FAILURE;
     }
