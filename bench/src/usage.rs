@@ -71,6 +71,7 @@ fn field(pid: u32, file: &str, name: &str) -> Result<f64, BoxError> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

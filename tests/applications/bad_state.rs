@@ -4,8 +4,8 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::{Child, Command},
+    time::Instant,
 };
 
 use crate::support::{
@@ -45,24 +45,14 @@ async fn directory_locked_by_an_instance_of_this_process_fails_start() {
     drop(app(dir.path()).start_on(cluster, word_count()).await.unwrap());
 }
 
-/// A child process that holds a file lock. It runs `flock` from util-linux, which every Debian system has.
+/// A child process that holds a file lock. It inherits the locked file as its standard input.
 struct LockHolderProcess(Child);
 
 impl LockHolderProcess {
     fn holding_lock(file: &Path) -> Self {
-        let child = Command::new("flock")
-            .arg("--exclusive")
-            .arg(file)
-            .args(["sleep", "60"])
-            .stdin(Stdio::null())
-            .spawn()
-            .unwrap();
-        let start = Instant::now();
-        while fs::File::open(file).is_ok_and(|f| f.try_lock().is_ok()) {
-            assert!(start.elapsed() < TIMEOUT, "timed out waiting for flock");
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        Self(child)
+        let locked = fs::File::open(file).unwrap();
+        locked.lock().unwrap();
+        Self(Command::new("sleep").arg("60").stdin(locked).spawn().unwrap())
     }
 }
 

@@ -1,5 +1,9 @@
 //! A standalone Kafka Connect worker with Debezium's PostgreSQL source and JDBC sink, or with MirrorMaker 2.
 use std::fs;
+#[cfg(unix)]
+use std::os::unix::fs::symlink;
+#[cfg(windows)]
+use std::os::windows::fs::symlink_dir as symlink;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -74,7 +78,7 @@ impl ConnectWorker {
         let what = || "starting Kafka Connect".to_owned();
         let dir = TempDir::with_prefix("millstream-connect-").context(what)?;
         for (name, version) in plugins {
-            std::os::unix::fs::symlink(plugin(name, version)?, dir.path().join(name)).context(what)?;
+            symlink(plugin(name, version)?, dir.path().join(name)).context(what)?;
         }
         let port = free_ports(1)?[0];
         let worker = format!(

@@ -1,6 +1,5 @@
 //! Background brokers for manual use, started and stopped by separate commands.
 use std::fs;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -33,6 +32,11 @@ fn cluster_dir() -> Result<PathBuf> {
 
 /// Starts brokers that outlive this process. Each user can run only one such cluster.
 pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
+    if cfg!(windows) {
+        return Err(HarnessError::Unsupported(
+            "the test broker needs Linux or macOS; use WSL".to_owned(),
+        ));
+    }
     let dir = cluster_dir()?;
     if !running_pids(&dir).is_empty() {
         return Err(HarnessError::Unsupported(
@@ -74,10 +78,9 @@ pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
 
 /// Spawns a process in its own process group, so that Ctrl-C in the terminal does not reach it.
 fn spawn_detached(mut command: Command, name: &str, pid_file: &Path) -> Result<Child> {
-    let child = command
-        .process_group(0)
-        .spawn()
-        .context(|| format!("starting {name}"))?;
+    #[cfg(unix)]
+    std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    let child = command.spawn().context(|| format!("starting {name}"))?;
     fs::write(pid_file, child.id().to_string()).context(|| "writing a pid".to_owned())?;
     Ok(child)
 }
@@ -125,5 +128,13 @@ fn running_pids(dir: &Path) -> Vec<u32> {
 
 fn is_process_of_cluster(pid: u32, dir: &Path) -> bool {
     let ours = dir.display().to_string();
-    fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| String::from_utf8_lossy(&line).contains(&ours))
+    // Minimal Linux images have no `ps`, and macOS has no `/proc`.
+    let line = match cfg!(target_os = "linux") {
+        true => fs::read(format!("/proc/{pid}/cmdline")),
+        false => Command::new("ps")
+            .args(["-ww", "-o", "command=", "-p", &pid.to_string()])
+            .output()
+            .map(|ps| ps.stdout),
+    };
+    line.is_ok_and(|line| String::from_utf8_lossy(&line).contains(&ours))
 }

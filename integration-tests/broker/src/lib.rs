@@ -1,6 +1,7 @@
 //! Runs Apache Kafka on loopback: downloads the jars, configures brokers and ports, and stops the processes on drop.
 //!
-//! The crate has no Kafka client and no native dependencies, so it builds in seconds.
+//! The crate has no Kafka client and no native dependencies, so it builds in seconds. It compiles on Windows, but
+//! its servers need a Unix shell.
 mod config;
 mod connect;
 mod detached;
@@ -9,6 +10,7 @@ mod jars;
 mod jvm;
 mod node;
 mod ports;
+#[cfg(unix)]
 mod postgres;
 mod process;
 mod properties;
@@ -28,6 +30,7 @@ pub use error::{Context, HarnessError, Result};
 pub use jars::{cache_dir, kafka_libs, kafka_libs_of, kafka_streams_libs, spring_kafka_libs};
 pub use jvm::JvmCluster;
 pub use ports::free_ports;
+#[cfg(unix)]
 pub use postgres::PostgresServer;
 pub use process::{Signal, send_signal};
 pub use properties::common as common_properties;

@@ -54,7 +54,8 @@ pub(crate) fn is_free(port: u16) -> bool {
 fn probe(port: u16) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     // Servers set `SO_REUSEADDR` too, so neither a TIME_WAIT connection nor an inherited probe blocks the port.
-    socket.set_reuse_address(true)?;
+    // On Windows, the option would allow binding a port that is in use.
+    socket.set_reuse_address(cfg!(unix))?;
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
     Ok(socket)
 }
@@ -97,6 +98,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn wait_fails_when_the_server_exits() {
         let port = free_ports(1).unwrap()[0];
         let mut ended = std::process::Command::new("false").spawn().unwrap();
@@ -108,7 +110,9 @@ mod tests {
         wait_until_open(port, None, Duration::from_secs(60)).unwrap();
     }
 
+    /// Only Linux lets two sockets bind the same address.
     #[test]
+    #[cfg(target_os = "linux")]
     fn an_open_probe_accepts_no_connection_and_blocks_no_server() {
         let socket = probe(0).unwrap();
         let address = socket.local_addr().unwrap().as_socket().unwrap();

@@ -65,6 +65,7 @@ impl Drop for Watchdog {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
     use std::time::{Duration, Instant};

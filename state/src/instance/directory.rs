@@ -1,6 +1,6 @@
 //! The state directory, `<state dir>/<application id>/<task id>`, with its lock and process ID.
 use std::fs::{self, File, TryLockError};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -60,8 +60,8 @@ fn open_private(path: &Path) -> io::Result<File> {
 
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary_path = path.with_extension("tmp");
-    fs::write(&temporary_path, bytes)?;
-    File::open(&temporary_path)?.sync_all()?;
+    // Windows syncs only a file that is open for writing.
+    File::create(&temporary_path).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))?;
     fs::rename(&temporary_path, path)
 }
 

@@ -1,4 +1,5 @@
-//! Bounds the assignor's running time, during which all members wait.
+//! Bounds the assignor's running time, during which all members wait. It needs a clock for the CPU time of a thread.
+#![cfg(unix)]
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
