@@ -1,6 +1,10 @@
 //! Starts an instance. Settings and topics are validated first, so that an invalid setup fails immediately.
 use std::{
-    sync::{Arc, atomic::AtomicBool},
+    ops::ControlFlow,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -9,31 +13,21 @@ use crate::{
     application_scope,
     client::Progress,
     clock::Clock,
-    cluster::{Admin, Cluster},
+    cluster::Cluster,
     config::StreamsConfig,
-    dsl::engine::{
-        Topology,
-        calls::{CallRuntime, Spawn},
-    },
+    dsl::engine::{Topology, calls::Spawn},
     error::{Error, ErrorKind, Result},
     handle::{Running, StreamsHandle},
-    metrics::counters::Metrics,
     queries::Queries,
     runtime::{
-        assembly::{Blueprint, stream_threads},
+        assembly::Blueprint,
         coarse_clock::TickingClock,
         connect::ConnectorSetup,
-        deployment::Deployment,
-        output_topics,
-        patterns::Patterns,
-        protocol::ProtocolChoice,
-        source_counts::SourceCounts,
         spawn::{Instance, blocking, is_any_instance_closing},
-        startup::{self, Startup, StartupCheck},
+        startup::Startup,
         state_dir,
         state_machine::StateMachine,
-        state_move,
-        stream::StopFlags,
+        steps::Steps,
     },
     state::StateEngine,
 };
@@ -90,67 +84,34 @@ impl KafkaStreamsBuilder {
     ) -> Result<KafkaStreams> {
         let config = self.config;
         let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
-        let has_connectors = !(self.connectors.sources.is_empty() && self.connectors.sinks.is_empty());
-        let mut setup = ConnectorSetup::new(self.connectors, &topology, &config, &executor)?;
-        let engine = open_state_dir(&config, &topology)?;
         let clock = Clock::new();
-        let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
-        let patterns = Arc::new(Patterns::new(&topology, &config.application_id)?);
-        let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
-        let startup = Startup { clock, cancelled };
-        startup.repeat(|now| check.step(admin.as_mut(), now))?;
-        startup.repeat(|now| setup.check_adapters(now))?;
-        state_dir::bind_to_cluster(&engine, admin.as_mut())?;
-        state_move::growth::run(
-            &startup,
-            (cluster.as_ref(), admin.as_mut()),
-            &topology,
-            &config,
-            has_connectors,
-        )?;
-        output_topics::request(&topology, admin.as_mut());
-        let (config, deployment) = deploy(&startup, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
-        startup.repeat(|now| setup.create_topics(admin.as_mut(), now))?;
-        startup.load(warm_start, cluster.as_ref(), admin.as_mut(), &config.application_id)?;
-        let topology = state_move::prepare(&startup, (cluster.as_ref(), admin.as_mut()), topology, &config, &engine)?;
-        let counts = Arc::default();
+        let startup = Startup {
+            connectors: ConnectorSetup::new(self.connectors, &topology, &config, &executor)?,
+            engine: open_state_dir(&config, &topology)?,
+            clock: Arc::new(TickingClock::new(clock)),
+            on_error: self.on_error,
+            config,
+            topology,
+            cluster,
+            warm_start,
+            executor,
+        };
+        let mut admin = startup.cluster.admin(&startup.client_id())?;
+        let steps = Steps::new(
+            move || clock.now(),
+            async |timer| startup.run(timer, admin.as_mut()).await,
+        );
+        let blueprint = complete(steps, cancelled)?;
         let progress = Arc::new(Progress::new(
-            cluster.clone(),
+            blueprint.cluster.clone(),
             admin.as_mut(),
-            &topology,
-            patterns.clone(),
-            Arc::clone(&counts),
-            &config.application_id,
+            &blueprint.topology,
+            blueprint.patterns.clone(),
+            blueprint.counts.clone(),
+            &blueprint.config.application_id,
             clock.now().wall_ms,
         )?);
         drop(admin);
-        let state = StateMachine::new(&config.application_id, stream_threads(&topology, &config));
-        let metrics = Arc::new(Metrics::default());
-        let blueprint = Blueprint {
-            config,
-            topology,
-            description: deployment.description(),
-            unrecorded: deployment.unrecorded(),
-            compact_offsets: deployment.compact_offsets(),
-            patterns,
-            cluster,
-            engine,
-            on_error: self.on_error,
-            state,
-            metrics: metrics.clone(),
-            stop: Arc::new(StopFlags::default()),
-            clock: Arc::new(TickingClock::new(clock)),
-            calls: metrics
-                .registry
-                .calls
-                .get_or_init(|| CallRuntime::new(executor))
-                .clone(),
-            connectors: setup.finish(),
-            views: metrics.registry.views.get_or_init(Arc::default).clone(),
-            owners: Arc::default(),
-            sources: Arc::new(SourceCounts::new(check.into_counts())),
-            counts,
-        };
         KafkaStreams::spawn(blueprint, clock, progress, self.handle)
     }
 }
@@ -235,33 +196,15 @@ impl KafkaStreams {
     }
 }
 
-/// Chooses the group protocol and prepares the group. Returns the settings with that protocol.
-fn deploy(
-    startup: &Startup<'_>,
-    (cluster, admin): (&Arc<dyn Cluster>, &mut dyn Admin),
-    topology: &Topology,
-    patterns: &Patterns,
-    user_config: &StreamsConfig,
-) -> Result<(Arc<StreamsConfig>, Deployment)> {
-    let mut choice = ProtocolChoice::new(startup, cluster.as_ref(), user_config, user_config.startup_timeout)?;
-    loop {
-        let config = Arc::new(user_config.clone().group_protocol(choice.protocol));
-        config.validate_for_given_cluster()?;
-        if !patterns.is_empty() && !config.group.is_classic() {
-            return Err(startup::patterns_unsupported());
-        }
-        let mut deployment = Deployment::new(topology, &config, cluster.clone());
-        let deployed = startup.deploy(&mut deployment, cluster.as_ref(), admin, &config);
-        // Choose again: streams groups may have been enabled meanwhile, or another instance may have created the group.
-        match ProtocolChoice::new(startup, cluster.as_ref(), user_config, Duration::ZERO) {
-            Ok(later) if later.protocol != choice.protocol => choice = later,
-            _ => {
-                deployed?;
-                choice.log(&config.application_id);
-                return Ok((config, deployment));
-            }
+/// Runs the steps of start-up in real time. Fails with `ShutdownRequested` once cancelled.
+fn complete(mut steps: Steps<'_, Blueprint>, cancelled: &AtomicBool) -> Result<Blueprint> {
+    while !cancelled.load(Relaxed) {
+        match steps.step()? {
+            ControlFlow::Continue(pause) => std::thread::sleep(pause),
+            ControlFlow::Break(blueprint) => return Ok(blueprint),
         }
     }
+    Err(Error::new(ErrorKind::ShutdownRequested, "start-up was cancelled"))
 }
 
 fn join_timeout(config: &StreamsConfig) -> Duration {

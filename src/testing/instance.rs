@@ -1,7 +1,7 @@
 //! A simulated application instance, which can be started, stepped, killed and restarted on its disk. Each run from a
 //! start to a stop is an *incarnation*, and each of its simulated threads is an *actor*.
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::Cell, ops::ControlFlow, rc::Rc, sync::Arc, time::Duration};
 
 use super::{
     actor::{Actor, Machine, WakeFlag},
@@ -14,26 +14,19 @@ use super::{
 use crate::{
     clock::Now,
     cluster::TaskId,
-    cluster::{Admin, Cluster, TopologyDescription, memory::MemoryCluster},
-    dsl::engine::{
-        Topology,
-        calls::{CallRuntime, Spawn},
-    },
+    cluster::{Cluster, memory::MemoryCluster},
+    dsl::engine::Topology,
     error::{Error, Result},
     hosting::views::Role,
-    metrics::{MetricsSnapshot, counters::Metrics},
+    metrics::MetricsSnapshot,
     queries::Queries,
     runtime::{
         State,
-        assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
-        connect::{ConnectorRunner, ConnectorSetup, Connectors},
-        deployment::{ClusterAdmin, Deployment, UnrecordedManifest},
+        assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner, stream_threads},
+        connect::{ConnectorRunner, ConnectorSetup},
         globals::GlobalRunner,
-        history::WarmStart,
-        patterns::Patterns,
-        startup::StartupCheck,
-        state_machine::StateMachine,
-        stream::StopFlags,
+        startup::Startup,
+        steps::Steps,
     },
     state::{DiskCopy, MemoryDisk, StateEngine},
 };
@@ -41,7 +34,7 @@ use crate::{
 /// Wall clock at the beginning of every simulation, in milliseconds.
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
 
-/// The minimum duration of one step of loading history.
+/// The minimum duration of a step of start-up with history, so that faults hit its load.
 const LOAD_STEP: Duration = Duration::from_millis(20);
 
 pub(super) struct Instance {
@@ -73,15 +66,18 @@ pub(super) struct Instance {
 
 pub(super) enum Lifecycle {
     Down,
-    Starting {
-        check: Box<StartupCheck>,
-        deployment: Box<Deployment>,
-        warm_start: WarmStart,
-        admin: Box<dyn Admin>,
-        due_us: u64,
-        started_us: u64,
-    },
+    Starting(Box<Starting>),
     Up(Box<Machines>),
+}
+
+pub(super) struct Starting {
+    steps: Steps<'static, Blueprint>,
+    /// The clock of `steps`.
+    now: Rc<Cell<Now>>,
+    /// Runs the checks of the adapters.
+    executor: Actor,
+    due_us: u64,
+    started_us: u64,
 }
 
 pub(super) struct Machines {
@@ -169,7 +165,7 @@ impl Instance {
         let ready = match &self.lifecycle {
             Lifecycle::Down if self.held => u64::MAX,
             Lifecycle::Down => self.start_at_us,
-            Lifecycle::Starting { due_us, .. } => *due_us,
+            Lifecycle::Starting(starting) => starting.due_us,
             Lifecycle::Up(machines) => machines.actors.iter().map(Actor::ready_us).min().unwrap_or(u64::MAX),
         };
         ready.max(self.paused_until_us)
@@ -196,7 +192,7 @@ impl Instance {
     ) -> (&'static str, usize, Result<StepOutcome>) {
         match &mut self.lifecycle {
             Lifecycle::Down => ("start", 0, self.begin(now_us, plan).map(|()| StepOutcome::Continued)),
-            Lifecycle::Starting { .. } => ("check", 0, self.check(now_us, plan).map(|()| StepOutcome::Continued)),
+            Lifecycle::Starting(_) => ("check", 0, self.check(now_us).map(|()| StepOutcome::Continued)),
             Lifecycle::Up(machines) => {
                 let now = local_time(now_us, machines.started_us, self.skew_ms);
                 let stepped = machines.step(nth_ready, now, now_us);
@@ -218,113 +214,68 @@ impl Instance {
             lock(&self.world).lose_writes(self.index);
         }
         let cluster: Arc<dyn Cluster> = Arc::new(self.cluster.clone());
-        self.lifecycle = Lifecycle::Starting {
-            warm_start: super::history::warm_start(plan, &self.topology, &cluster, &self.world)?,
-            check: Box::new(StartupCheck::new(
-                &self.topology,
-                config.startup_timeout,
-                config.missing_topic_timeout,
-            )?),
-            deployment: Box::new(Deployment::new(&self.topology, config, cluster)),
-            admin: self.cluster.admin("start")?,
-            due_us: now_us,
-            started_us: now_us,
-        };
-        Ok(())
-    }
-
-    fn check(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
-        let Lifecycle::Starting {
-            check,
-            deployment,
-            warm_start,
-            admin,
-            due_us,
-            started_us,
-        } = &mut self.lifecycle
-        else {
-            return Ok(());
-        };
-        let now = local_time(now_us, *started_us, self.skew_ms);
-        let mut pause = check.step(admin.as_mut(), now)?;
-        if let (None, Some(mut groups)) = (pause, self.cluster.group_admin("start")?) {
-            let cluster_admin = ClusterAdmin {
-                groups: groups.as_mut(),
-                topics: admin.as_mut(),
-            };
-            pause = deployment.step(cluster_admin, now)?;
-            if pause.is_none() {
-                let (groups, admin) = (groups.as_mut(), admin.as_mut());
-                pause = warm_start
-                    .step(ClusterAdmin { groups, topics: admin }, now)?
-                    .map(|pause| pause.max(LOAD_STEP));
-            }
-        }
-        if let Some(pause) = pause {
-            *due_us = now_us + u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-            return Ok(());
-        }
-        let (description, unrecorded) = (deployment.description(), deployment.unrecorded());
-        let compact_offsets = deployment.compact_offsets();
-        let machines = self.assemble(now_us, plan, description, unrecorded, compact_offsets)?;
-        self.lifecycle = Lifecycle::Up(Box::new(machines));
-        Ok(())
-    }
-
-    fn assemble(
-        &self,
-        now_us: u64,
-        plan: &Plan,
-        description: Arc<TopologyDescription>,
-        unrecorded: Option<UnrecordedManifest>,
-        compact_offsets: bool,
-    ) -> Result<Machines> {
-        let threads = self.config.stream_threads;
-        let (calls, mut executor) = super::calls::executor(self.index, &self.world, plan, now_us);
-        let blueprint = Blueprint {
-            config: self.config.clone(),
+        let (calls, executor) = super::calls::executor(self.index, &self.world, plan, now_us);
+        let adapters = self
+            .external
+            .as_ref()
+            .map(|external| external.adapters(&calls, &self.world));
+        let startup = Startup {
+            config: (**config).clone(),
             topology: self.topology.clone(),
-            description,
-            unrecorded,
-            compact_offsets,
-            patterns: Arc::new(Patterns::new(&self.topology, &self.config.application_id)?),
-            cluster: clients(&self.cluster),
             engine: StateEngine::on_memory_disk(&self.disk),
-            on_error: plan.on_error.clone(),
-            state: StateMachine::new(&self.config.application_id, threads),
-            metrics: Arc::new(Metrics::default()),
-            stop: Arc::new(StopFlags::default()),
+            warm_start: super::history::warm_start(plan, &self.topology, &cluster, &self.world)?,
+            connectors: ConnectorSetup::new(adapters.unwrap_or_default(), &self.topology, config, &calls)?,
+            executor: calls,
             clock: Arc::new(SlowFunctions {
                 instance: self.index,
                 world: self.world.clone(),
                 started_us: now_us,
             }),
-            connectors: self.connectors(&calls, &mut executor)?,
-            calls: CallRuntime::new(calls),
-            views: Arc::default(),
-            owners: Arc::default(),
-            sources: Arc::default(),
-            counts: Arc::default(),
+            on_error: plan.on_error.clone(),
+            cluster,
         };
-        self.actors(blueprint, executor, now_us)
+        let mut admin = self.cluster.admin(&startup.client_id())?;
+        let now = Rc::new(Cell::new(local_time(now_us, now_us, self.skew_ms)));
+        self.lifecycle = Lifecycle::Starting(Box::new(Starting {
+            now: now.clone(),
+            steps: Steps::new(
+                move || now.get(),
+                async move |timer| startup.run(timer, admin.as_mut()).await,
+            ),
+            executor,
+            due_us: now_us,
+            started_us: now_us,
+        }));
+        Ok(())
     }
 
-    /// Sets up the sources and sinks. The simulated adapters complete the start-up checks immediately.
-    fn connectors(&self, executor: &Arc<dyn Spawn>, actor: &mut Actor) -> Result<Arc<Connectors>> {
-        let Some(external) = &self.external else {
-            return Ok(Arc::default());
+    fn check(&mut self, now_us: u64) -> Result<()> {
+        let Lifecycle::Starting(mut starting) = std::mem::replace(&mut self.lifecycle, Lifecycle::Down) else {
+            return Ok(());
         };
-        let declared = external.adapters(executor, &self.world);
-        let mut setup = ConnectorSetup::new(declared, &self.topology, &self.config, executor)?;
-        let now = local_time(0, 0, self.skew_ms);
-        while setup.check_adapters(now)?.is_some() {
-            actor.step(now, 0);
-        }
-        Ok(setup.finish())
+        starting.now.set(local_time(now_us, starting.started_us, self.skew_ms));
+        starting.executor.step(starting.now.get(), starting.started_us);
+        self.lifecycle = match starting.steps.step()? {
+            ControlFlow::Continue(pause) => {
+                let has_history = self.topology.history_plan().cut_over.is_some();
+                let pause = if has_history { pause.max(LOAD_STEP) } else { pause };
+                starting.due_us = now_us + u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
+                Lifecycle::Starting(starting)
+            }
+            ControlFlow::Break(mut blueprint) => {
+                blueprint.cluster = clients(&self.cluster);
+                Lifecycle::Up(Box::new(self.actors(
+                    blueprint,
+                    starting.executor,
+                    starting.started_us,
+                )?))
+            }
+        };
+        Ok(())
     }
 
-    fn actors(&self, blueprint: Blueprint, executor: Actor, now_us: u64) -> Result<Machines> {
-        let threads = blueprint.config.stream_threads;
+    fn actors(&self, blueprint: Blueprint, executor: Actor, started_us: u64) -> Result<Machines> {
+        let threads = stream_threads(&blueprint.topology, &blueprint.config);
         let [for_control, for_updater, for_leader] = [(); 3].map(|()| Arc::new(WakeFlag::default()));
         let wakers = ServiceWakers {
             control: for_control.clone(),
@@ -362,7 +313,7 @@ impl Instance {
         Ok(Machines {
             actors,
             assembly,
-            started_us: now_us,
+            started_us,
             services_notified: false,
         })
     }
@@ -422,13 +373,13 @@ impl Instance {
                     actor.busy_until_us = until_us;
                 }
             }
-            Lifecycle::Starting { due_us, .. } => *due_us = (*due_us).max(until_us),
+            Lifecycle::Starting(starting) => starting.due_us = starting.due_us.max(until_us),
             Lifecycle::Down => {}
         }
     }
 }
 
-fn local_time(now_us: u64, started_us: u64, skew_ms: i64) -> Now {
+pub(super) fn local_time(now_us: u64, started_us: u64, skew_ms: i64) -> Now {
     let wall_ms = i64::try_from(EPOCH_MS + now_us / 1_000).unwrap_or(i64::MAX);
     Now {
         elapsed: Duration::from_micros(now_us.saturating_sub(started_us)),
@@ -466,7 +417,10 @@ impl Machines {
         if self.assembly.blueprint.stop.requested() && actor.is_stream() && actor.stopped {
             self.wake_streams();
         }
-        if !self.services_notified && self.actors.iter().filter(|a| a.is_stream()).all(|a| a.stopped) {
+        let mut streams = self.actors.iter().filter(|a| a.is_stream()).peekable();
+        // A topology with only global stores has no stream thread.
+        let may_end = streams.peek().is_some() || self.assembly.blueprint.stop.requested();
+        if !self.services_notified && may_end && streams.all(|a| a.stopped) {
             self.services_notified = true;
             self.assembly.threads_have_ended();
         }

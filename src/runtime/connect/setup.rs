@@ -146,6 +146,10 @@ impl ConnectorSetup {
         Ok(None)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.endpoints().next().is_none()
+    }
+
     fn next_unchecked_endpoint(&self) -> Option<&Endpoint> {
         self.endpoints().nth(self.checked_count)
     }
@@ -178,7 +182,7 @@ impl ConnectorSetup {
 
     /// Creates the positions topic. Missing source, sink and dead-letter topics are left to the brokers' auto-creation.
     pub(crate) fn create_topics(&mut self, admin: &mut dyn Admin, now: Now) -> Result<Option<Duration>> {
-        if self.has_topics || self.endpoints().next().is_none() {
+        if self.has_topics || self.is_empty() {
             return Ok(None);
         }
         let waited = now.elapsed - *self.since.get_or_insert(now.elapsed);

@@ -23,7 +23,7 @@ pub(super) use manifests::{ManifestReader, StoredManifest, create_topic};
 pub(crate) use manifests::{ManifestWriter, UnrecordedManifest};
 use review::Review;
 pub(super) use review::has_processed;
-pub(super) use scan::{Scan, retry_if_missing};
+pub(super) use scan::{Scan, ScanBatch, retry_if_missing};
 
 use super::{REQUEST_TIMEOUT, topology};
 use crate::cluster::codes::*;
@@ -70,6 +70,20 @@ impl From<ClusterError> for Failure {
         match error.class {
             ErrorClass::Fatal => Self::Fatal(error.into()),
             _ => Self::Retriable(error.into()),
+        }
+    }
+}
+
+/// The error has the kind `Retry` unless the failure is fatal.
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Fatal(error) => error,
+            Failure::Retriable(error) | Failure::Pending(error) if error.kind() == ErrorKind::Retry => error,
+            Failure::Retriable(error) | Failure::Pending(error) => {
+                Self::new(ErrorKind::Retry, error.message()).caused_by(error)
+            }
+            Failure::Unfinished(_) => Self::new(ErrorKind::Retry, "the step is unfinished"),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 
 impl MoveRequest<'_> {
     /// Switches the sub-topology's repartition inputs to the old partitioning, if its existing rows require that.
-    pub(super) fn keep_input_partitioning(&mut self, subtopology: &Subtopology) -> Result<()> {
+    pub(super) async fn keep_input_partitioning(&mut self, subtopology: &Subtopology) -> Result<()> {
         let id = &self.reader.config.application_id;
         let candidates = self.topology.inputs_with_source_keys(subtopology);
         let candidates: Vec<String> = candidates.iter().map(|topic| topic.full_name(id)).collect();
@@ -30,13 +30,13 @@ impl MoveRequest<'_> {
         let partitions = self.reader.partitions(&candidates)?;
         let committed = match partitions.is_empty() {
             true => Offsets::new(),
-            false => self.reader.committed(partitions, false)?,
+            false => self.reader.committed(partitions, false).await?,
         };
         let mut keeps_old_partitioning = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
         let is_moving = committed.values().any(|o| MovePhase::of_offset(&o.metadata).is_some());
         if !keeps_old_partitioning && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
             let survey = PlacementSurvey::new(&self.topology, subtopology, &stores, &committed, &mut self.reader)?;
-            keeps_old_partitioning = survey.finds_input_keys(&mut self.reader, &candidates)?;
+            keeps_old_partitioning = survey.finds_input_keys(&mut self.reader, &candidates).await?;
             if keeps_old_partitioning {
                 tracing::info!(
                     topics = ?candidates,
@@ -45,7 +45,7 @@ impl MoveRequest<'_> {
             }
         }
         if keeps_old_partitioning {
-            self.check_input_key_stores(subtopology, &candidates)?;
+            self.check_input_key_stores(subtopology, &candidates).await?;
             self.topology.partition_by_input(subtopology);
         }
         self.is_required = was_required;
@@ -54,7 +54,7 @@ impl MoveRequest<'_> {
 
     /// Fails if upstream stores must keep the input's key bytes, but were already migrated to the application's
     /// encoding.
-    fn check_input_key_stores(&mut self, subtopology: &Subtopology, topics: &[String]) -> Result<()> {
+    async fn check_input_key_stores(&mut self, subtopology: &Subtopology, topics: &[String]) -> Result<()> {
         let (id, holders) = (
             &self.reader.config.application_id,
             self.topology.input_key_holders(subtopology),
@@ -65,7 +65,7 @@ impl MoveRequest<'_> {
         let inputs = holders.iter().flat_map(|holder| &holder.sources);
         let inputs: Vec<String> = inputs.map(|topic| topic.full_name(id)).collect();
         let partitions = self.reader.partitions(&inputs)?;
-        let committed = self.reader.committed(partitions, false)?;
+        let committed = self.reader.committed(partitions, false).await?;
         if committed.values().any(|offset| has_checked_keys(&offset.metadata)) {
             let message = format!(
                 "{} must stay partitioned by the key bytes of the input, but the stores upstream no longer have those bytes",

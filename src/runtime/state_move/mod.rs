@@ -13,13 +13,13 @@ mod survey;
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
-use reader::{Offsets, Reader};
+use reader::Offsets;
+pub(crate) use reader::Reader;
 use survey::PlacementSurvey;
 
-use super::{REQUEST_TIMEOUT, startup::Startup, topology::internal_names, updater::retry_if_transient};
+use super::{REQUEST_TIMEOUT, topology::internal_names, updater::retry_if_transient};
 use crate::{
-    cluster::{Admin, Cluster, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
-    config::StreamsConfig,
+    cluster::{ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     dsl::{
         engine::{Subtopology, Topology},
         topology::StoreKeys,
@@ -33,19 +33,8 @@ use crate::{
 const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Returns the topology to run, once no rows need to move or the tasks will move them.
-pub(crate) fn prepare(
-    startup: &Startup<'_>,
-    (cluster, admin): (&dyn Cluster, &mut dyn Admin),
-    topology: Topology,
-    config: &StreamsConfig,
-    engine: &StateEngine,
-) -> Result<Topology> {
-    let reader = Reader {
-        startup,
-        cluster,
-        admin,
-        config,
-    };
+pub(crate) async fn prepare<'a>(reader: Reader<'a>, topology: Topology, engine: &'a StateEngine) -> Result<Topology> {
+    let (timer, config) = (reader.timer, reader.config);
     let mut request = MoveRequest {
         reader,
         topology,
@@ -54,33 +43,36 @@ pub(crate) fn prepare(
         is_required: false,
     };
     let mut failed_at = None;
-    startup.repeat(|now| {
-        let error = match request.attempt() {
+    let error = loop {
+        let error = match request.attempt().await {
             Err(error) if error.kind() == ErrorKind::Retry => error,
-            other => return other.map(|()| None),
+            other => return other.map(|()| request.topology),
         };
         // A killed instance remains a member until its session times out.
         let session = request.found_members.then(|| config.group.session_timeout());
-        let limit = config.startup_timeout + session.unwrap_or_default();
+        let (limit, now) = (
+            config.startup_timeout + session.unwrap_or_default(),
+            timer.now().elapsed,
+        );
         if failed_at.is_none() {
             tracing::warn!("waiting up to {limit:?}: {}", error.message());
         }
-        if now.elapsed < *failed_at.get_or_insert(startup.clock.now().elapsed) + limit {
-            return Ok(Some(BACKOFF));
+        if now >= *failed_at.get_or_insert(now) + limit {
+            break error;
         }
-        if request.found_members {
-            let error = Error::new(ErrorKind::TopologyChanged, error.message().to_owned());
-            return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
-        }
-        let message = format!("the partitions of stored keys cannot be checked: {}", error.message());
-        if !request.is_required {
-            // An ordinary restart must not depend on every changelog partition. Tasks check their own rows anyway.
-            tracing::warn!("{message}");
-            return Ok(None);
-        }
-        Err(Error::new(ErrorKind::BrokerUnavailable, message).caused_by(error))
-    })?;
-    Ok(request.topology)
+        timer.pause(BACKOFF).await;
+    };
+    if request.found_members {
+        let error = Error::new(ErrorKind::TopologyChanged, error.message().to_owned());
+        return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
+    }
+    let message = format!("the partitions of stored keys cannot be checked: {}", error.message());
+    if !request.is_required {
+        // An ordinary restart must not depend on every changelog partition. Tasks check their own rows anyway.
+        tracing::warn!("{message}");
+        return Ok(request.topology);
+    }
+    Err(Error::new(ErrorKind::BrokerUnavailable, message).caused_by(error))
 }
 
 struct MoveRequest<'a> {
@@ -93,13 +85,13 @@ struct MoveRequest<'a> {
 }
 
 impl MoveRequest<'_> {
-    fn attempt(&mut self) -> Result<()> {
+    async fn attempt(&mut self) -> Result<()> {
         let (mut examined_offsets, mut topics) = (Offsets::new(), Vec::new());
         let topology = self.topology.clone();
         // Decide the partitioning of all sub-topologies before examining any. If one keeps its old partitioning, the
         // rows of its upstream sub-topologies also stay in place.
         for subtopology in topology.subtopologies() {
-            self.keep_input_partitioning(subtopology)?;
+            self.keep_input_partitioning(subtopology).await?;
         }
         for subtopology in topology.subtopologies() {
             // Ordered topologies cannot move rows: a task cannot drain its input while upstream tasks send no ordering
@@ -107,7 +99,7 @@ impl MoveRequest<'_> {
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;
             }
-            if let Some(mut committed) = self.offsets_if_rows_must_move(subtopology)? {
+            if let Some(mut committed) = self.offsets_if_rows_must_move(subtopology).await? {
                 examined_offsets.append(&mut committed);
                 topics.extend(internal_names(&subtopology.sources, &self.reader.config.application_id));
             }
@@ -115,7 +107,7 @@ impl MoveRequest<'_> {
         if topics.is_empty() {
             return Ok(());
         }
-        self.commit(&topics, &examined_offsets)
+        self.commit(&topics, &examined_offsets).await
     }
 
     /// Finds the stores whose rows are partitioned by a repartition topic. Returns the logged stores, each with the
@@ -134,7 +126,7 @@ impl MoveRequest<'_> {
     }
 
     /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
-    fn offsets_if_rows_must_move(&mut self, subtopology: &Subtopology) -> Result<Option<Offsets>> {
+    async fn offsets_if_rows_must_move(&mut self, subtopology: &Subtopology) -> Result<Option<Offsets>> {
         let inputs: Vec<String> = internal_names(&subtopology.sources, &self.reader.config.application_id).collect();
         let (stores, unlogged) = self.routed_stores(subtopology);
         if stores.is_empty() {
@@ -144,7 +136,7 @@ impl MoveRequest<'_> {
         let Some(count) = partitions.iter().map(|p| p.partition + 1).max().filter(|n| *n > 1) else {
             return Ok(None);
         };
-        let committed = self.reader.committed(partitions.clone(), false)?;
+        let committed = self.reader.committed(partitions.clone(), false).await?;
         let phases = committed.values().filter_map(|o| MovePhase::of_offset(&o.metadata));
         let phases: Vec<_> = phases.collect();
         if phases.len() == partitions.len() || phases.iter().any(|phase| *phase >= MovePhase::Send) {
@@ -152,7 +144,7 @@ impl MoveRequest<'_> {
         }
         self.is_required |= committed.values().any(|o| !has_checked_keys(&o.metadata));
         let survey = PlacementSurvey::new(&self.topology, subtopology, &stores, &committed, &mut self.reader)?;
-        let findings = survey.take(&mut self.reader, true)?;
+        let findings = survey.take(&mut self.reader, true).await?;
         // Unreadable keys are left to the tasks to report. If only some offsets have a `MovePhase`, an earlier version
         // has overwritten the rest of a request, so it is repeated.
         if findings.has_unreadable_keys || (findings.changed.is_empty() && phases.is_empty()) {
@@ -197,7 +189,7 @@ impl MoveRequest<'_> {
 
     /// Commits the request for the move. Fails if the committed offsets no longer equal `examined_offsets`, or if the
     /// group has members.
-    fn commit(&mut self, topics: &[String], examined_offsets: &Offsets) -> Result<()> {
+    async fn commit(&mut self, topics: &[String], examined_offsets: &Offsets) -> Result<()> {
         let Some(mut groups) = self.reader.cluster.group_admin(&self.reader.client_id())? else {
             return Ok(());
         };
@@ -210,7 +202,7 @@ impl MoveRequest<'_> {
         };
         let offsets: Vec<_> = bounds.iter().map(request).collect();
         let group = &self.reader.config.application_id;
-        let current = self.reader.committed(bounds.into_keys().collect(), true);
+        let current = self.reader.committed(bounds.into_keys().collect(), true).await;
         if current.is_ok_and(|current| current == *examined_offsets) {
             match groups.commit(group, &offsets, REQUEST_TIMEOUT) {
                 Err(error) if error.class == ErrorClass::Migrated => {}

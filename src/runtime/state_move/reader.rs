@@ -1,41 +1,49 @@
-//! Blocking reads of offsets and records at start-up.
+//! Reads offsets and records for the moves of state at start-up.
 
-use std::{
-    collections::BTreeMap,
-    ops::Range,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use crate::{
-    cluster::{
-        Admin, Cluster, ConsumerConfig, ErrorClass, Fetched, GroupRequest, GroupResponse, Isolation, OffsetToCommit,
-        StartOffset, TopicPartition,
-    },
+    cluster::{Admin, Cluster, GroupRequest, GroupResponse, Isolation, NoopWaker, OffsetToCommit, TopicPartition},
     config::StreamsConfig,
     dsl::engine::RawRecord,
-    error::{Error, ErrorKind, Result},
+    error::Result,
     runtime::{
         REQUEST_TIMEOUT,
-        startup::Startup,
+        deployment::{AttemptResult, Failure, Scan, ScanBatch},
+        sources::pending,
+        steps::Timer,
         updater::retry_if_transient,
-        wake::{Park, ThreadWaker},
     },
 };
 
-const BATCH_RECORDS: usize = 1_000;
+const POLL: Duration = Duration::from_millis(2);
+const READ_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_mul(2);
 
 pub(super) type Offsets = BTreeMap<TopicPartition, OffsetToCommit>;
 
 /// Reads offsets and records. Its errors have the kind `Retry` if another attempt can succeed.
-pub(super) struct Reader<'a> {
-    pub(super) startup: &'a Startup<'a>,
+pub(crate) struct Reader<'a> {
+    pub(super) timer: &'a Timer,
     pub(super) cluster: &'a dyn Cluster,
     pub(super) admin: &'a mut dyn Admin,
     pub(super) config: &'a StreamsConfig,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    pub(crate) fn new(
+        timer: &'a Timer,
+        cluster: &'a dyn Cluster,
+        admin: &'a mut dyn Admin,
+        config: &'a StreamsConfig,
+    ) -> Self {
+        Self {
+            timer,
+            cluster,
+            admin,
+            config,
+        }
+    }
+
     pub(super) fn client_id(&self) -> String {
         format!("{}-start", self.config.application_id)
     }
@@ -64,91 +72,59 @@ impl Reader<'_> {
     }
 
     /// Returns the committed offsets. If `stable` is false, offsets in open transactions are ignored.
-    pub(super) fn committed(&self, partitions: Vec<TopicPartition>, stable: bool) -> Result<Offsets> {
-        let waker = Arc::new(ThreadWaker::default());
+    pub(super) async fn committed(&self, partitions: Vec<TopicPartition>, stable: bool) -> Result<Offsets> {
         let group = &self.config.application_id;
-        let mut client = self.cluster.group(&self.client_id(), group, waker.clone())?;
+        let mut client = self.cluster.group(&self.client_id(), group, Arc::new(NoopWaker))?;
         client.send(GroupRequest::FetchOffsets {
             identity: None,
             partitions,
             require_stable: stable,
         });
-        let began = self.startup.clock.now().elapsed;
-        loop {
-            if let Some((_, response)) = client.poll() {
-                let GroupResponse::FetchOffsets(offsets) = response.map_err(retry_if_transient)? else {
-                    return Ok(Offsets::new());
-                };
-                let offsets = offsets.into_iter().filter(|offset| offset.offset >= 0);
-                return Ok(offsets.map(|offset| (offset.partition.clone(), offset)).collect());
-            }
-            self.wait(&waker, began)?;
-        }
+        let poll = || client.poll().ok_or_else(|| pending("the brokers do not respond"));
+        let (_, response) = poll_to_completion(self.timer, READ_TIMEOUT, poll).await?;
+        let GroupResponse::FetchOffsets(offsets) = response.map_err(retry_if_transient)? else {
+            return Ok(Offsets::new());
+        };
+        let offsets = offsets.into_iter().filter(|offset| offset.offset >= 0);
+        Ok(offsets.map(|offset| (offset.partition.clone(), offset)).collect())
     }
 
     /// Passes the records of these ranges to `f`, each with the index of its range.
-    pub(super) fn read(
+    pub(super) async fn read(
         &self,
         ranges: &[(TopicPartition, Range<i64>)],
+        isolation: Isolation,
         mut f: impl FnMut(usize, &RawRecord<'_>) -> Result<()>,
     ) -> Result<()> {
-        let mut open: Vec<usize> = (0..ranges.len()).filter(|n| !ranges[*n].1.is_empty()).collect();
-        if open.is_empty() {
-            return Ok(());
-        }
-        let (waker, group) = (Arc::new(ThreadWaker::default()), &self.config.application_id);
-        let config = ConsumerConfig::new(self.client_id(), self.config.isolation());
-        let mut consumer = self.cluster.consumer_of(group, &config, waker.clone())?;
-        for (partition, range) in open.iter().map(|index| &ranges[*index]) {
-            consumer
-                .assign(partition, StartOffset::At(range.start))
-                .map_err(retry_if_transient)?;
-        }
-        let mut moved_at = self.startup.clock.now().elapsed;
-        while !open.is_empty() {
-            consumer.serve().map_err(retry_if_transient)?;
-            let mut has_moved = false;
-            for index in std::mem::take(&mut open) {
-                let (partition, range) = &ranges[index];
-                let mut position = range.start;
-                match consumer.fetch(partition, BATCH_RECORDS) {
-                    Ok(Fetched::Records(records)) => {
-                        for record in (0..records.len()).map(|n| records.get(n)) {
-                            (position, has_moved) = (record.offset + 1, true);
-                            if record.offset < range.end {
-                                f(index, &record)?;
-                            }
-                        }
-                    }
-                    Ok(Fetched::End { position: end }) => position = end,
-                    Err(error) if error.class == ErrorClass::Fatal => {
-                        return Err(Error::from(error).at(partition.topic.clone(), partition.partition));
-                    }
-                    // Records were deleted since the range was looked up.
-                    Err(error) if error.class == ErrorClass::Corrupted => {
-                        return Err(Error::new(ErrorKind::Retry, error.message.clone()).caused_by(error));
-                    }
-                    Ok(Fetched::Nothing) | Err(_) => {}
-                }
-                match position < range.end {
-                    true => open.push(index),
-                    false => consumer.unassign(partition),
-                }
-            }
-            if has_moved && !self.startup.cancelled.load(Relaxed) {
-                moved_at = self.startup.clock.now().elapsed;
-            } else if !open.is_empty() {
-                self.wait(&waker, moved_at)?;
-            }
+        let mut scan = Scan::with_isolation(self.cluster, &self.config.application_id, ranges.to_vec(), isolation)?;
+        while let Some(batch) = self.next_batch(&mut scan).await? {
+            batch.records().try_for_each(|record| f(batch.index, &record))?;
         }
         Ok(())
     }
 
-    fn wait(&self, waker: &ThreadWaker, since: Duration) -> Result<()> {
-        if self.startup.cancelled.load(Relaxed) || self.startup.clock.now().elapsed > since + 2 * REQUEST_TIMEOUT {
-            return Err(Error::new(ErrorKind::Retry, "the brokers do not respond"));
+    pub(super) async fn next_batch(&self, scan: &mut Scan) -> AttemptResult<Option<ScanBatch>> {
+        // Start-up can be cancelled only at a pause.
+        self.timer.pause(Duration::ZERO).await;
+        poll_to_completion(self.timer, READ_TIMEOUT, || scan.next_batch()).await
+    }
+}
+
+/// Polls an operation until it ends, or makes no progress within `timeout`.
+pub(super) async fn poll_to_completion<T>(
+    timer: &Timer,
+    timeout: Duration,
+    mut poll: impl FnMut() -> AttemptResult<T>,
+) -> AttemptResult<T> {
+    let mut since = timer.now().elapsed;
+    loop {
+        match poll() {
+            Err(Failure::Unfinished(pause)) => {
+                timer.pause(pause).await;
+                since = timer.now().elapsed;
+            }
+            Err(Failure::Pending(_)) if timer.now().elapsed < since + timeout => timer.pause(POLL).await,
+            result => return result,
         }
-        waker.wait(Duration::from_millis(10));
-        Ok(())
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use super::reader::{Offsets, Reader};
 use crate::{
-    cluster::TopicPartition,
+    cluster::{Isolation, TopicPartition},
     dsl::{
         engine::{Subtopology, TopicRef, Topology, murmur2},
         topology::{KeyRoute, StoreKeys},
@@ -90,9 +90,10 @@ impl<'a> PlacementSurvey<'a> {
         committed: &'a Offsets,
         reader: &mut Reader<'_>,
     ) -> Result<Self> {
-        let mut topics: Vec<String> = internal_names(&subtopology.sources, &reader.config.application_id).collect();
-        topics.extend(stores.iter().map(|(_, changelog)| changelog.clone()));
-        let bounds = reader.bounds(&topics, reader.config.isolation())?;
+        let inputs: Vec<String> = internal_names(&subtopology.sources, &reader.config.application_id).collect();
+        let changelogs = Vec::from_iter(stores.iter().map(|(_, changelog)| changelog.clone()));
+        let mut bounds = reader.bounds(&inputs, reader.config.isolation())?;
+        bounds.append(&mut reader.bounds(&changelogs, Isolation::ReadCommitted)?);
         Ok(Self {
             topology,
             subtopology,
@@ -103,7 +104,7 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     /// Scans for misplaced rows and records. Skips the partitions of checked tasks unless `with_checked` is set.
-    pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
+    pub(super) async fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
         let routes = self
             .topology
@@ -116,7 +117,7 @@ impl<'a> PlacementSurvey<'a> {
             .into_iter()
             .partition(|(_, (partition, _))| self.is_checked(partition.partition));
         sampled.retain(|_| with_checked);
-        let samples = self.scan(reader, &sampled, SAMPLE_RECORDS)?;
+        let samples = self.scan(reader, &sampled, SAMPLE_RECORDS).await?;
         let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
         suspects.extend(changed.map(|(changelog, _)| changelog));
         for changelogs in suspects.chunks(MAX_CONCURRENT_SCANS) {
@@ -124,14 +125,14 @@ impl<'a> PlacementSurvey<'a> {
             let is_undecided =
                 |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
             let changelogs: Vec<_> = changelogs.iter().filter(is_undecided).cloned().collect();
-            for scan in self.scan(reader, &changelogs, i64::MAX)? {
+            for scan in self.scan(reader, &changelogs, i64::MAX).await? {
                 findings.add(&scan);
             }
         }
         for (input, route) in &routes {
             if !findings.changed.contains(&route.topic)
-                && (self.has_misplaced_records(reader, input, route, with_checked)?
-                    || self.confirms_suspect_rows(reader, route, &findings)?)
+                && (self.has_misplaced_records(reader, input, route, with_checked).await?
+                    || self.confirms_suspect_rows(reader, route, &findings).await?)
             {
                 findings.changed.insert(route.topic.clone());
             }
@@ -141,8 +142,8 @@ impl<'a> PlacementSurvey<'a> {
 
     /// Returns whether an early release partitioned any of `topics` by input key bytes that differ from our own
     /// encoding.
-    pub(super) fn finds_input_keys(&self, reader: &mut Reader<'_>, topics: &[String]) -> Result<bool> {
-        let findings = self.take(reader, false)?;
+    pub(super) async fn finds_input_keys(&self, reader: &mut Reader<'_>, topics: &[String]) -> Result<bool> {
+        let findings = self.take(reader, false).await?;
         if findings.has_outdated_keys || topics.iter().any(|topic| findings.changed.contains(topic)) {
             return Ok(true);
         }
@@ -161,13 +162,15 @@ impl<'a> PlacementSurvey<'a> {
         let bounds = reader.bounds(&sources, reader.config.isolation())?.into_iter();
         let ranges = bounds.map(|(partition, all)| (partition, all.start.max(all.end - SAMPLE_RECORDS)..all.end));
         let mut is_foreign = false;
-        reader.read(&ranges.collect::<Vec<_>>(), |_, record| {
-            let differs = |key, route| partition_key(route, key).is_some_and(|own| own != key);
-            is_foreign |= record
-                .key
-                .is_some_and(|key| routes.iter().any(|(_, route)| differs(key, route)));
-            Ok(())
-        })?;
+        reader
+            .read(&ranges.collect::<Vec<_>>(), reader.config.isolation(), |_, record| {
+                let differs = |key, route| partition_key(route, key).is_some_and(|own| own != key);
+                is_foreign |= record
+                    .key
+                    .is_some_and(|key| routes.iter().any(|(_, route)| differs(key, route)));
+                Ok(())
+            })
+            .await?;
         Ok(is_foreign)
     }
 
@@ -188,19 +191,24 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     /// Reads up to `last` records at the end of each changelog.
-    fn scan(&self, reader: &Reader<'_>, changelogs: &[Changelog<'_>], last: i64) -> Result<Vec<PlacementScan>> {
+    async fn scan(&self, reader: &Reader<'_>, changelogs: &[Changelog<'_>], last: i64) -> Result<Vec<PlacementScan>> {
         let (mut scans, mut ranges) = (Vec::new(), Vec::new());
         for (keys, (partition, range)) in changelogs {
             let count = keys.repartition_topic().map_or(1, |topic| self.count(topic));
             scans.push(PlacementScan::new((*keys).clone(), partition.partition, count));
             ranges.push((partition.clone(), range.start.max(range.end - last)..range.end));
         }
-        reader.read(&ranges, |index, record| scans[index].add(record))?;
+        // Restoration reads only committed records, whatever the guarantee.
+        reader
+            .read(&ranges, Isolation::ReadCommitted, |index, record| {
+                scans[index].add(record)
+            })
+            .await?;
         Ok(scans)
     }
 
     /// Returns whether an unread record of the repartition topic `input` is misplaced.
-    fn has_misplaced_records(
+    async fn has_misplaced_records(
         &self,
         reader: &Reader<'_>,
         input: &str,
@@ -218,11 +226,13 @@ impl<'a> PlacementSurvey<'a> {
         };
         let ranges: Vec<_> = self.partitions(input).map(unread).collect();
         let (count, mut is_misplaced) = (self.count(input), false);
-        reader.read(&ranges, |index, record| {
-            let bytes = record.key.and_then(|key| partition_key(route, key));
-            is_misplaced |= bytes.is_some_and(|bytes| partition_of(&bytes, count) != ranges[index].0.partition);
-            Ok(())
-        })?;
+        reader
+            .read(&ranges, reader.config.isolation(), |index, record| {
+                let bytes = record.key.and_then(|key| partition_key(route, key));
+                is_misplaced |= bytes.is_some_and(|bytes| partition_of(&bytes, count) != ranges[index].0.partition);
+                Ok(())
+            })
+            .await?;
         Ok(is_misplaced)
     }
 
@@ -230,26 +240,34 @@ impl<'a> PlacementSurvey<'a> {
     ///
     /// The keys of a custom store need not be the record keys, and always had the application's encoding. The stored
     /// keys alone therefore prove nothing, so they are compared with recent input records.
-    fn confirms_suspect_rows(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
+    async fn confirms_suspect_rows(
+        &self,
+        reader: &mut Reader<'_>,
+        route: &KeyRoute,
+        findings: &Findings,
+    ) -> Result<bool> {
         let Some(suspect_rows) = findings.suspect_rows.get(&route.topic) else {
             return Ok(false);
         };
         let bounds = reader.bounds(&self.upstream_topics(), reader.config.isolation())?;
-        let committed = reader.committed(bounds.keys().cloned().collect(), false)?;
+        let committed = reader.committed(bounds.keys().cloned().collect(), false).await?;
         let processed = |(partition, range): (TopicPartition, Range<i64>)| {
             let end = committed.get(&partition)?.offset.min(range.end);
             Some((partition, range.start.max(end - SOURCE_SAMPLE_RECORDS)..end))
         };
         let ranges: Vec<_> = bounds.into_iter().filter_map(processed).collect();
         let (count, mut is_confirmed) = (self.count(&route.topic), false);
-        reader.read(&ranges, |_, record| {
-            if let Some((key, bytes)) = record.key.and_then(|key| Some((key, partition_key(route, key)?))) {
-                let before = partition_of(key, count);
-                let has_row = suspect_rows.contains(&None) || suspect_rows.contains(&Some((before, murmur2(&bytes))));
-                is_confirmed |= has_row && before != partition_of(&bytes, count);
-            }
-            Ok(())
-        })?;
+        reader
+            .read(&ranges, reader.config.isolation(), |_, record| {
+                if let Some((key, bytes)) = record.key.and_then(|key| Some((key, partition_key(route, key)?))) {
+                    let before = partition_of(key, count);
+                    let has_row =
+                        suspect_rows.contains(&None) || suspect_rows.contains(&Some((before, murmur2(&bytes))));
+                    is_confirmed |= has_row && before != partition_of(&bytes, count);
+                }
+                Ok(())
+            })
+            .await?;
         Ok(is_confirmed)
     }
 

@@ -1,18 +1,21 @@
 //! Moves the state of a simulated application to more partitions, and kills the moving process at random requests.
 //!
-//! The move is blocking code that cannot be stepped. It runs while all instances are down, on a network without delays.
+//! The move runs while all instances are down, on a network without delays.
 
 use std::{
+    cell::Cell,
+    ops::ControlFlow,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    rc::Rc,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+        atomic::{AtomicI64, Ordering::Relaxed},
     },
 };
 
 use super::{MS, SECOND, Simulation, StepResult};
 use crate::{
-    clock::Clock,
+    clock::Now,
     cluster::{
         Cluster,
         memory::{
@@ -20,10 +23,13 @@ use crate::{
             transport::{Connection, Delivery, Message, Network},
         },
     },
-    runtime::{startup::Startup, state_move::growth},
+    runtime::{
+        state_move::{Reader, growth},
+        steps::Steps,
+    },
     testing::{
         checks::error_text,
-        instance::{EPOCH_MS, Instance},
+        instance::{Instance, local_time},
         simulator::Version,
         world::lock,
     },
@@ -148,21 +154,26 @@ impl Simulation<'_> {
             steps: steps.into(),
             counts_reads: world.random.chance(300),
         });
-        let startup = Startup {
-            clock: Clock::at((EPOCH_MS + world.now_us / MS).cast_signed()),
-            cancelled: &AtomicBool::new(false),
-        };
+        let now = Rc::new(Cell::new(local_time(world.now_us, world.now_us, 0)));
         drop(world);
         let cluster = self.cluster.through(kill.clone());
         let mut admin = cluster.admin("start").map_err(error_text)?;
-        let run = || {
-            growth::run(
-                &startup,
-                (&cluster, admin.as_mut()),
-                &version.topology,
-                &version.config,
-                false,
-            )
+        let clock = now.clone();
+        let mut steps = Steps::new(
+            move || clock.get(),
+            async |timer| {
+                let reader = Reader::new(timer, &cluster, admin.as_mut(), &version.config);
+                growth::run(reader, &version.topology, false).await
+            },
+        );
+        let run = || -> crate::Result<()> {
+            while let ControlFlow::Continue(pause) = steps.step()? {
+                now.update(|now| Now {
+                    elapsed: now.elapsed + pause,
+                    ..now
+                });
+            }
+            Ok(())
         };
         match catch_unwind(AssertUnwindSafe(run)) {
             Ok(moved) => moved.map(|()| true).map_err(|error| error.to_string()),

@@ -46,12 +46,12 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Reads the stored progress without waiting for open transactions, so it can miss the last commit.
-    pub(super) fn read(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
-        Self::read_to(reader, Isolation::ReadCommitted)
+    pub(super) async fn read(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
+        Self::read_to(reader, Isolation::ReadCommitted).await
     }
 
     /// Reads the stored progress after open transactions have completed.
-    pub(super) fn read_latest(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
+    pub(super) async fn read_latest(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
         let topic = crate::dsl::topology::HistoryPlan::positions_topic(&reader.config.application_id);
         match reader
             .bounds(&[topic], Isolation::ReadUncommitted)
@@ -59,15 +59,16 @@ impl Progress {
             .is_empty()
         {
             true => Ok(None),
-            false => Self::read_to(reader, Isolation::ReadUncommitted),
+            false => Self::read_to(reader, Isolation::ReadUncommitted).await,
         }
     }
 
-    fn read_to(reader: &mut Reader<'_>, end: Isolation) -> AttemptResult<Option<Self>> {
+    async fn read_to(reader: &mut Reader<'_>, end: Isolation) -> AttemptResult<Option<Self>> {
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
-        poll_to_completion(reader.startup, reader.config, || {
+        poll_to_completion(reader.timer, reader.config.startup_timeout, || {
             positions.poll(reader.cluster, reader.admin, end)
-        })?;
+        })
+        .await?;
         Self::last_of(&positions)
     }
 
@@ -105,13 +106,14 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Fences other instances, and continues from their last commit.
-    pub(super) fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> AttemptResult<Self> {
+    pub(super) async fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> AttemptResult<Self> {
         let reader = &mut mover.reader;
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
         let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic, Arc::new(NoopWaker))?;
-        poll_to_completion(reader.startup, reader.config, || {
+        poll_to_completion(reader.timer, reader.config.startup_timeout, || {
             writer.claim(reader.cluster, reader.admin, &mut positions)
-        })?;
+        })
+        .await?;
         let progress = Progress::last_of(&positions)?.unwrap_or_else(|| Progress {
             version: VERSION,
             from: mover.from.to_owned(),
@@ -131,19 +133,20 @@ impl Writer {
         // Commit the progress before any batch. Otherwise an aborted first batch would leave records without a progress
         // record, which looks as if this application had already run.
         if positions.last.is_none() {
-            writer.commit(reader, &[])?;
+            writer.commit(reader, &[]).await?;
         }
         Ok(writer)
     }
 
-    fn commit(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
+    async fn commit(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         if !self.writer.is_reusable() {
             return Err(pending("a request of the last transaction may still be in flight"));
         }
         let position = serde_json::to_vec(&self.progress).unwrap_or_default();
-        poll_to_completion(reader.startup, reader.config, || {
+        poll_to_completion(reader.timer, reader.config.startup_timeout, || {
             self.writer.commit(&self.batch, &position, offsets)
-        })?;
+        })
+        .await?;
         self.batch.clear();
         self.bytes = 0;
         Ok(())
@@ -159,16 +162,16 @@ impl Writer {
         self.batch.push_back(record);
     }
 
-    fn advance(&mut self, reader: &Reader<'_>, next: (usize, usize, i64)) -> AttemptResult {
+    async fn advance(&mut self, reader: &Reader<'_>, next: (usize, usize, i64)) -> AttemptResult {
         self.progress.next = next;
         match self.batch.len() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES {
-            true => self.commit(reader, &[]),
+            true => self.commit(reader, &[]).await,
             false => Ok(()),
         }
     }
 
     /// Copies the remaining records of `store`, whose position in the plan is `index`.
-    pub(super) fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> AttemptResult {
+    pub(super) async fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> AttemptResult {
         let (current, first, offset) = self.progress.next;
         if current > index {
             return Ok(());
@@ -180,36 +183,37 @@ impl Writer {
         ) {
             // The copies keep their old timestamps, so retention could delete their segment immediately. A tombstone
             // with the current time prevents that.
-            let now = reader.startup.clock.now().wall_ms;
+            let now = reader.timer.now().wall_ms;
             let guards =
                 (0..store.plan.growth.new).map(|n| SourceRecord::new(n, retention_tombstone_key(now), None, now));
             self.batch.extend(guards);
         }
         let start = |n: usize| if n == first { offset } else { 0 };
         for (n, (partition, _)) in store.partitions.iter().enumerate().skip(first) {
-            read(reader, (partition, start(n)), "copying", |reader, record| {
+            read(reader, (partition, start(n)), "copying", async |reader, record| {
                 store.convert(partition.partition, record, |copy| self.push(store, copy))?;
-                self.advance(reader, (index, n, record.offset + 1))
-            })?;
+                self.advance(reader, (index, n, record.offset + 1)).await
+            })
+            .await?;
         }
         let n = store.partitions.len();
         for (next, row) in (1..).zip(&store.derived).skip(start(n) as usize) {
             self.push(store, row.clone());
-            self.advance(reader, (index, n, next))?;
+            self.advance(reader, (index, n, next)).await?;
         }
         (self.progress.next, self.progress.written) = ((index + 1, 0, 0), Vec::new());
-        self.commit(reader, &[])
+        self.commit(reader, &[]).await
     }
 
-    pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
+    pub(super) async fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         // Commit `is_verified` before any offsets. After a crash, the next instance then skips its check of the group's
         // offsets, which an open transaction would block.
         self.progress.is_verified = true;
-        self.commit(reader, &[])?;
+        self.commit(reader, &[]).await?;
         let mut batches = offsets.chunks(BATCH_OFFSETS).peekable();
         while let Some(offsets) = batches.next() {
             self.progress.is_done = batches.peek().is_none();
-            self.commit(reader, offsets)?;
+            self.commit(reader, offsets).await?;
         }
         Ok(())
     }

@@ -15,19 +15,14 @@ use std::time::Duration;
 use copy::{Progress, Writer};
 use plan::Plan;
 
-use super::reader::Reader;
+use super::reader::{Reader, poll_to_completion};
 use crate::{
-    cluster::{Admin, Cluster, GroupAdmin},
-    config::StreamsConfig,
+    cluster::GroupAdmin,
     dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
     error::{Error, ErrorKind, Result},
-    runtime::{
-        deployment::{AttemptResult, ClusterAdmin, Failure},
-        startup::Startup,
-    },
+    runtime::deployment::{AttemptResult, ClusterAdmin, Failure},
 };
 
-const POLL: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(100);
 const RESTART_ADVICE: &str = "the old state is unchanged; start the move again under an unused application ID";
 
@@ -44,25 +39,18 @@ struct StateMove<'a> {
     has_claimed: bool,
 }
 
-/// Moves the state if `move_state_from` is set, and blocks until it has moved. A dry run ends with `ShutdownRequested`.
-pub(crate) fn run(
-    startup: &Startup<'_>,
-    (cluster, admin): (&dyn Cluster, &mut dyn Admin),
-    topology: &Topology,
-    config: &StreamsConfig,
-    has_connectors: bool,
-) -> Result<()> {
-    let Some(from) = &config.move_state_from else {
-        return Ok(());
-    };
-    // The old application may have used transactions, and the copy always does.
-    let config = &config.clone().read_committed(true);
-    let reader = Reader {
-        startup,
+/// Moves the state if `move_state_from` is set. A dry run ends with `ShutdownRequested`.
+pub(crate) async fn run(reader: Reader<'_>, topology: &Topology, has_connectors: bool) -> Result<()> {
+    let Reader {
+        timer,
         cluster,
         admin,
         config,
+    } = reader;
+    let Some(from) = &config.move_state_from else {
+        return Ok(());
     };
+    let reader = Reader::new(timer, cluster, admin, config);
     let Some(groups) = cluster.group_admin(&reader.client_id())? else {
         let message = "move_state_from needs a cluster that implements Cluster::group_admin";
         return Err(Error::new(ErrorKind::Configuration, message));
@@ -77,39 +65,41 @@ pub(crate) fn run(
         has_claimed: false,
     };
     let mut stalled: Option<(Duration, Option<Progress>)> = None;
-    startup.repeat(|_| {
-        let Err(failure) = mover.attempt() else { return Ok(None) };
+    loop {
+        let Err(failure) = mover.attempt().await else {
+            return Ok(());
+        };
         let is_temporary = !matches!(failure, Failure::Fatal(_));
         let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
         // The failure may mean that another instance has taken over or completed the move, so check its progress.
         let timeout = is_contested.then_some(config.transaction_timeout);
-        let progress = mover.await_progress(timeout.unwrap_or_default()).ok().flatten();
+        let progress = mover.await_progress(timeout.unwrap_or_default()).await.ok().flatten();
         if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
-            return Ok(None);
+            return Ok(());
         }
-        let now = startup.clock.now().elapsed;
+        let now = timer.now().elapsed;
         stalled.take_if(|(_, known)| progress.is_some() && *known != progress);
         let in_time = now < stalled.get_or_insert((now, progress)).0 + config.startup_timeout;
         match failure {
             Failure::Retriable(error) | Failure::Pending(error) if in_time => {
                 tracing::warn!("the move of the state will be retried: {}", error.message());
-                Ok(Some(super::BACKOFF))
+                timer.pause(super::BACKOFF).await;
             }
-            Failure::Retriable(error) | Failure::Pending(error) | Failure::Fatal(error) => Err(error),
-            Failure::Unfinished(pause) => Ok(Some(pause)),
+            Failure::Retriable(error) | Failure::Pending(error) | Failure::Fatal(error) => return Err(error),
+            Failure::Unfinished(pause) => timer.pause(pause).await,
         }
-    })
+    }
 }
 
 impl StateMove<'_> {
-    fn attempt(&mut self) -> AttemptResult {
+    async fn attempt(&mut self) -> AttemptResult {
         let (config, from) = (self.reader.config, self.from);
         let dry_run = |report: &str| {
             tracing::info!("dry run: {report}");
             let error = Error::new(ErrorKind::ShutdownRequested, format!("dry run: {report}"));
             Failure::Fatal(error.advised("start without move_dry_run"))
         };
-        let progress = match Progress::read(&mut self.reader)? {
+        let progress = match Progress::read(&mut self.reader).await? {
             Some(progress) if progress.from != from => {
                 let cause = format!("this application has state from {}", progress.from);
                 return Err(rejection(cause, RESTART_ADVICE));
@@ -119,11 +109,11 @@ impl StateMove<'_> {
             progress => progress,
         };
         self.not_ready = None;
-        let mut plan = self.plan()?;
-        self.check_target(&plan, progress.as_ref())?;
+        let mut plan = self.plan().await?;
+        self.check_target(&plan, progress.as_ref()).await?;
         let mut report = Vec::new();
         for store in &mut plan.stores {
-            report.push(store.check_rows(&mut self.reader)?);
+            report.push(store.check_rows(&mut self.reader).await?);
         }
         if config.move_dry_run {
             let report = report.join("; ");
@@ -135,33 +125,38 @@ impl StateMove<'_> {
                 None => dry_run(&format!("the state of {from} can move: {report}")),
             });
         }
-        self.execute(&plan)
+        self.execute(&plan).await
     }
 
-    fn execute(&mut self, plan: &Plan) -> AttemptResult {
-        let clock = self.reader.startup.clock;
-        let began = clock.now().elapsed;
+    async fn execute(&mut self, plan: &Plan) -> AttemptResult {
+        let timer = self.reader.timer;
+        let began = timer.now().elapsed;
         self.create_topics(plan)?;
         for (index, store) in plan.stores.iter().enumerate() {
             self.has_claimed = true;
-            Writer::claim(self, plan, &store.target)?.copy(&mut self.reader, index, store)?;
+            Writer::claim(self, plan, &store.target)
+                .await?
+                .copy(&mut self.reader, index, store)
+                .await?;
         }
         for store in &plan.stores {
-            store.verify(&mut self.reader)?;
+            store.verify(&mut self.reader).await?;
         }
         if self.topology.has_requests() {
             // A client that still partitions by the old count sends its request to a task without the state. Wait until
             // clients have refreshed their metadata, so that the next `plan` finds all such requests.
-            clock.sleep_until(began + 2 * METADATA_MAX_AGE);
+            timer
+                .pause((began + 2 * METADATA_MAX_AGE).saturating_sub(timer.now().elapsed))
+                .await;
         }
         // Plan again, to learn the IDs of the new topics and to detect whether the old application ran meanwhile.
-        let current = self.plan()?;
+        let current = self.plan().await?;
         let Some(first) = current.offsets.first() else {
             return Ok(());
         };
-        let mut writer = Writer::claim(self, &current, &first.partition.topic)?;
-        self.check_target(&current, Some(&writer.progress))?;
-        writer.finish(&self.reader, &current.offsets)?;
+        let mut writer = Writer::claim(self, &current, &first.partition.topic).await?;
+        self.check_target(&current, Some(&writer.progress)).await?;
+        writer.finish(&self.reader, &current.offsets).await?;
         tracing::info!(
             from = self.from,
             "the state has moved; the old application must stay stopped"
@@ -170,14 +165,14 @@ impl StateMove<'_> {
     }
 
     /// Returns the stored progress once the move is done, or once the progress has not changed for `timeout`.
-    fn await_progress(&mut self, timeout: Duration) -> AttemptResult<Option<Progress>> {
-        let (startup, mut known) = (self.reader.startup, Progress::read(&mut self.reader)?);
-        let mut since = startup.clock.now().elapsed;
-        while !known.as_ref().is_some_and(|known| known.is_done) && startup.clock.now().elapsed < since + timeout {
-            std::thread::sleep(BACKOFF);
-            let current = Progress::read(&mut self.reader)?;
+    async fn await_progress(&mut self, timeout: Duration) -> AttemptResult<Option<Progress>> {
+        let (timer, mut known) = (self.reader.timer, Progress::read(&mut self.reader).await?);
+        let mut since = timer.now().elapsed;
+        while !known.as_ref().is_some_and(|known| known.is_done) && timer.now().elapsed < since + timeout {
+            timer.pause(BACKOFF).await;
+            let current = Progress::read(&mut self.reader).await?;
             if current != known {
-                (known, since) = (current, startup.clock.now().elapsed);
+                (known, since) = (current, timer.now().elapsed);
             }
         }
         Ok(known)
@@ -201,27 +196,6 @@ impl StateMove<'_> {
             failure => Err(failure),
         }
     }
-}
-
-/// Polls an operation until it ends, or makes no progress within the start-up timeout.
-fn poll_to_completion<T>(
-    startup: &Startup<'_>,
-    config: &StreamsConfig,
-    mut poll: impl FnMut() -> AttemptResult<T>,
-) -> AttemptResult<T> {
-    let (mut result, mut since) = (Err(Failure::Unfinished(POLL)), startup.clock.now().elapsed);
-    let polled = startup.repeat(|now| {
-        result = poll();
-        Ok(match result {
-            Err(Failure::Unfinished(pause)) => {
-                since = now.elapsed;
-                Some(pause)
-            }
-            Err(Failure::Pending(_)) => (now.elapsed < since + config.startup_timeout).then_some(POLL),
-            _ => None,
-        })
-    });
-    polled.map_err(Failure::Fatal).and(result)
 }
 
 /// Classifies an error of the [`Reader`].

@@ -7,7 +7,7 @@ use super::{
     rows::Store,
 };
 use crate::{
-    cluster::{OffsetToCommit, TopicPartition},
+    cluster::{Isolation, OffsetToCommit, TopicPartition},
     dsl::{
         engine::{Subtopology, TopicRef},
         topology::growth::{Growth, Obstacle},
@@ -29,7 +29,7 @@ const REPAIR_ADVICE: &str = "run the old application, which repairs or explains 
 
 impl StateMove<'_> {
     /// Returns the first offsets of the new tasks of a sub-topology.
-    pub(super) fn offsets(
+    pub(super) async fn offsets(
         &mut self,
         old: &Inventory,
         part: &Subtopology,
@@ -50,9 +50,10 @@ impl StateMove<'_> {
             let mut partitions = (0..count).map(|n| TopicPartition::new(&**name, n));
             partitions.try_for_each(|partition| check_logs(old, &partition, is_internal, stores, &ids))?;
             if is_internal {
-                self.check_drained(old, name)?;
+                self.check_drained(old, name).await?;
             } else if is_rehashed {
-                self.check_source(old, name, growth, stores.iter().any(|store| store.plan.is_shared))?;
+                self.check_source(old, name, growth, stores.iter().any(|store| store.plan.is_shared))
+                    .await?;
             }
         }
         let emitting = stores.iter().filter(|store| store.plan.has_emit_position);
@@ -88,7 +89,7 @@ impl StateMove<'_> {
                     .map_or(first, |committed| committed.offset);
                 let lineage = Lineage {
                     cluster,
-                    generation: self.reader.startup.clock.now().wall_ms,
+                    generation: self.reader.timer.now().wall_ms,
                     logs: vec![LogPosition::new(name, ids.get(name), offset)],
                     leader_epoch: old.committed.get(&partition).and_then(|o| lineage(o)?.leader_epoch),
                 };
@@ -102,7 +103,7 @@ impl StateMove<'_> {
         Ok(offsets)
     }
 
-    fn check_drained(&mut self, old: &Inventory, topic: &str) -> AttemptResult {
+    async fn check_drained(&mut self, old: &Inventory, topic: &str) -> AttemptResult {
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
         let ranges = partitions.map(|(partition, all)| {
             let next = old
@@ -112,10 +113,13 @@ impl StateMove<'_> {
             (partition.clone(), next.unwrap_or(0).max(all.start)..all.end)
         });
         let mut unread = 0;
-        let read = self.reader.read(&ranges.collect::<Vec<_>>(), |_, record| {
-            unread += u64::from(!is_marker(record.value));
-            Ok(())
-        });
+        let read = self
+            .reader
+            .read(&ranges.collect::<Vec<_>>(), Isolation::ReadCommitted, |_, record| {
+                unread += u64::from(!is_marker(record.value));
+                Ok(())
+            })
+            .await;
         match read.map(|()| unread).map_err(failure)? {
             0 => Ok(()),
             _ => self.fail_unless_dry_run(rejection(
@@ -127,7 +131,7 @@ impl StateMove<'_> {
 
     /// Checks that each unprocessed source record is already in the new partition of its key, because records cannot
     /// move within a source topic.
-    fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> AttemptResult {
+    async fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> AttemptResult {
         let next = |partition| old.committed.get(partition).map_or(0, |o: &OffsetToCommit| o.offset);
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
         let sample = if samples { SAMPLE_RECORDS } else { 0 };
@@ -135,19 +139,22 @@ impl StateMove<'_> {
             .map(|(p, all)| (p.clone(), all.start.max(next(p) - sample)..all.end))
             .collect();
         let (mut unread, mut is_foreign) = (0, false);
-        let read = self.reader.read(&ranges, |index, record| {
-            let partition = &ranges[index].0;
-            let is_misplaced = |count| {
-                record
-                    .key
-                    .is_some_and(|key| partition_of(key, count) != partition.partition)
-            };
-            if is_misplaced(growth.new) {
-                is_foreign |= is_misplaced(growth.old);
-                unread += u64::from(record.offset >= next(partition));
-            }
-            Ok(())
-        });
+        let read = self
+            .reader
+            .read(&ranges, Isolation::ReadCommitted, |index, record| {
+                let partition = &ranges[index].0;
+                let is_misplaced = |count| {
+                    record
+                        .key
+                        .is_some_and(|key| partition_of(key, count) != partition.partition)
+                };
+                if is_misplaced(growth.new) {
+                    is_foreign |= is_misplaced(growth.old);
+                    unread += u64::from(record.offset >= next(partition));
+                }
+                Ok(())
+            })
+            .await;
         read.map_err(failure)?;
         if is_foreign {
             let cause = format!("the producers of {topic} do not use Kafka's default partitioner");

@@ -76,9 +76,9 @@ impl Inventory {
 }
 
 impl StateMove<'_> {
-    pub(super) fn plan(&mut self) -> AttemptResult<Plan> {
+    pub(super) async fn plan(&mut self) -> AttemptResult<Plan> {
         let (config, topology) = (self.reader.config, self.topology);
-        self.check_versions()?;
+        self.check_versions().await?;
         let (old, description) = (self.fetch_inventory()?, describe(topology, config));
         let growths = self.growths(&old)?;
         let (mut topics, mut stores, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
@@ -88,7 +88,7 @@ impl StateMove<'_> {
                 ..topic.clone()
             }));
             let mut own = self.stores(part, &growths)?;
-            offsets.extend(self.offsets(&old, part, growths[n], &own)?);
+            offsets.extend(self.offsets(&old, part, growths[n], &own).await?);
             stores.append(&mut own);
         }
         let changelogs: BTreeSet<&str> = stores.iter().map(|store| &*store.source).collect();
@@ -107,7 +107,7 @@ impl StateMove<'_> {
         })
     }
 
-    fn check_versions(&mut self) -> AttemptResult {
+    async fn check_versions(&mut self) -> AttemptResult {
         let (from, own) = (self.from, self.topology.manifest_of(self.from));
         let mut sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
         if sources.any(|source| matches!(source, TopicRef::Pattern(_))) {
@@ -128,9 +128,11 @@ impl StateMove<'_> {
             return Err(rejection("a warm start would load its history again", remedy));
         }
         let (cluster, mut manifests) = (self.reader.cluster, ManifestReader::default());
-        match poll_to_completion(self.reader.startup, self.reader.config, || {
+        match poll_to_completion(self.reader.timer, self.reader.config.startup_timeout, || {
             manifests.read(cluster, &mut self.cluster_admin(), from)
-        })? {
+        })
+        .await?
+        {
             StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(()),
             StoredManifest::Manifest(old) => {
                 let changes: String = compare(&old, &own)
@@ -275,7 +277,7 @@ impl StateMove<'_> {
     }
 
     /// Fails if this application has records, offsets or members that do not come from this move.
-    pub(super) fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> AttemptResult {
+    pub(super) async fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> AttemptResult {
         let id = &self.reader.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;
         let names: Vec<String> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
@@ -295,7 +297,7 @@ impl StateMove<'_> {
         if !is_used && self.count_members(id)? == 0 {
             return Ok(());
         }
-        match Progress::read_latest(&mut self.reader)?.as_ref() == progress {
+        match Progress::read_latest(&mut self.reader).await?.as_ref() == progress {
             true => Err(rejection(format!("{id} has already run"), RESTART_ADVICE)),
             false => Err(pending("another instance is moving the state")),
         }

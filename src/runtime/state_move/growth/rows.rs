@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::{
     RESTART_ADVICE,
     digest::{Digest, DigestScope},
-    failure, rejection, store_rejection,
+    rejection, store_rejection,
 };
 use crate::{
     cluster::{Isolation, TopicPartition},
@@ -17,7 +17,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{AttemptResult, Failure, retry_if_missing},
+        deployment::{AttemptResult, Failure, Scan, retry_if_missing},
         sources::SourceRecord,
         state_move::reader::Reader,
     },
@@ -50,11 +50,11 @@ pub(super) struct Store {
 }
 
 /// Passes the committed records of a partition to `f`, starting at offset `from`. `step` is only used for logging.
-pub(super) fn read(
+pub(super) async fn read(
     reader: &mut Reader<'_>,
     (partition, from): (&TopicPartition, i64),
     step: &str,
-    mut f: impl FnMut(&Reader<'_>, &ChangelogRecord<'_>) -> AttemptResult,
+    mut f: impl AsyncFnMut(&Reader<'_>, &ChangelogRecord<'_>) -> AttemptResult,
 ) -> AttemptResult {
     let bounds = reader.admin.offsets(
         std::slice::from_ref(partition),
@@ -62,46 +62,39 @@ pub(super) fn read(
         REQUEST_TIMEOUT,
     );
     let (first, end) = bounds.map_err(retry_if_missing)?.pop().unwrap_or_default();
-    let (headers, mut outcome, mut count) = (Headers::new(), Ok(()), 0);
-    let read = reader.read(&[(partition.clone(), first.max(from)..end)], |_, record| {
-        let RawRecord {
-            value,
-            timestamp,
-            offset,
-            ..
-        } = *record;
-        if count % PROGRESS_RECORDS == 0 {
-            tracing::info!(
-                topic = &*partition.topic,
-                partition = partition.partition,
+    let range = vec![(partition.clone(), first.max(from)..end)];
+    let mut scan = Scan::new(reader.cluster, &reader.config.application_id, range)?;
+    let (headers, mut count) = (Headers::new(), 0);
+    while let Some(batch) = reader.next_batch(&mut scan).await? {
+        for record in batch.records() {
+            let RawRecord {
+                value,
+                timestamp,
                 offset,
-                end,
-                "moving state: {step}"
-            );
-        }
-        count += 1;
-        // Skip clock records, because the clocks are carried over in the offset metadata.
-        let Some(key) = record.key.filter(|_| !TaskDatabase::is_clock_record(record.key)) else {
-            return Ok(());
-        };
-        headers.clear();
-        record.headers.read_into(&headers);
-        outcome = f(
-            reader,
-            &ChangelogRecord {
+                ..
+            } = record;
+            if count % PROGRESS_RECORDS == 0 {
+                let (topic, partition) = (&*partition.topic, partition.partition);
+                tracing::info!(topic, partition, offset, end, "moving state: {step}");
+            }
+            count += 1;
+            // Skip clock records, because the clocks are carried over in the offset metadata.
+            let Some(key) = record.key.filter(|_| !TaskDatabase::is_clock_record(record.key)) else {
+                continue;
+            };
+            headers.clear();
+            record.headers.read_into(&headers);
+            let record = ChangelogRecord {
                 key,
                 value,
                 timestamp,
                 offset,
                 headers: Some(&headers),
-            },
-        );
-        outcome
-            .as_ref()
-            .copied()
-            .map_err(|_| Error::new(ErrorKind::Retry, "the read was interrupted"))
-    });
-    outcome.and(read.map_err(failure))
+            };
+            f(reader, &record).await?;
+        }
+    }
+    Ok(())
 }
 
 fn to_source_record(partition: i32, record: &ChangelogRecord<'_>) -> SourceRecord {
@@ -203,7 +196,7 @@ impl Store {
 
     /// For an LRU store or a record buffer, returns the offsets of the current rows, because only these may be copied.
     /// Otherwise an LRU store would regain evicted rows, and a buffer's tombstones would not match its renumbered rows.
-    fn live_offsets(
+    async fn live_offsets(
         &self,
         reader: &mut Reader<'_>,
         partition: &TopicPartition,
@@ -212,19 +205,20 @@ impl Store {
             return Ok(None);
         }
         let mut rows = LiveRows::unbounded(self.plan.spec.kind.clone());
-        read(reader, (partition, 0), "checking", |_, record| {
+        read(reader, (partition, 0), "checking", async |_, record| {
             rows.apply(record, record.key, Some(record.offset));
             Ok(())
-        })?;
+        })
+        .await?;
         Ok(Some(rows.notes().copied().collect()))
     }
 
     /// Checks that every row can move, and describes the move.
-    pub(super) fn check_rows(&mut self, reader: &mut Reader<'_>) -> AttemptResult<String> {
+    pub(super) async fn check_rows(&mut self, reader: &mut Reader<'_>) -> AttemptResult<String> {
         let (kind, growth, wall_ms) = (
             self.plan.spec.kind.clone(),
             self.plan.growth,
-            reader.startup.clock.now().wall_ms,
+            reader.timer.now().wall_ms,
         );
         let mut digest = Digest::new(&kind, DigestScope::default());
         let (mut records, mut bytes) = (vec![0; growth.new as usize], 0);
@@ -245,10 +239,10 @@ impl Store {
         }
         for partition in partitions {
             self.partitions
-                .push((partition.clone(), self.live_offsets(reader, &partition)?));
+                .push((partition.clone(), self.live_offsets(reader, &partition).await?));
             // An earlier change of the key encoding leaves misplaced records. Those that a tombstone deleted are fine.
             let mut misplaced = LiveRows::unbounded(kind.clone());
-            read(reader, (&partition, 0), "checking", |_, record| {
+            read(reader, (&partition, 0), "checking", async |_, record| {
                 let is_placed = self.convert(partition.partition, record, |copy| add(&copy))?;
                 self.plan.rows.observe(partition.partition, record.key, record.value);
                 misplaced.apply(record, misplaced.key_in(record.key), (!is_placed).then_some(()));
@@ -256,7 +250,8 @@ impl Store {
                     true => Err(self.reject(MISPLACED)),
                     false => Ok(()),
                 }
-            })?;
+            })
+            .await?;
             if misplaced.notes().next().is_some() {
                 return Err(self.reject(MISPLACED));
             }
@@ -289,7 +284,7 @@ impl Store {
     }
 
     /// Reads the new changelog, and compares its rows with those that `check_rows` found.
-    pub(super) fn verify(&self, reader: &mut Reader<'_>) -> AttemptResult {
+    pub(super) async fn verify(&self, reader: &mut Reader<'_>) -> AttemptResult {
         let (scope, expected) = self.expected;
         let mut digest = Digest::new(&self.plan.spec.kind, scope);
         for n in 0..self.plan.growth.new {
@@ -297,11 +292,12 @@ impl Store {
                 reader,
                 (&TopicPartition::new(&*self.target, n), 0),
                 "verifying",
-                |_, record| {
+                async |_, record| {
                     digest.add(&to_source_record(n, record));
                     Ok(())
                 },
-            )?;
+            )
+            .await?;
         }
         let (topic, found) = (&self.target, digest.sum());
         if found != expected {

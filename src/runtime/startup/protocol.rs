@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use super::startup::Startup;
 use crate::{
     cluster::{self, Cluster, ErrorClass, GroupKind, codes::UNSUPPORTED_VERSION},
     config::{GroupProtocol, StreamsConfig},
     error::Result,
+    runtime::steps::Timer,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,8 +23,8 @@ pub(crate) struct ProtocolChoice {
 
 impl ProtocolChoice {
     /// Chooses a protocol. Requests that fail with a retriable error are repeated until `timeout` has passed.
-    pub(crate) fn new(
-        startup: &Startup<'_>,
+    pub(crate) async fn new(
+        timer: &Timer,
         cluster: &dyn Cluster,
         config: &StreamsConfig,
         timeout: Duration,
@@ -33,17 +33,15 @@ impl ProtocolChoice {
             let reason = "group_protocol is set";
             return Ok(Self { protocol, reason });
         }
-        let deadline = startup.clock.now().elapsed + timeout;
-        let mut choice = UNKNOWN;
-        startup.repeat(|now| {
-            choice = match look_up(cluster, &config.application_id) {
-                Err(error) if error.class != ErrorClass::Fatal && now.elapsed < deadline => return Ok(Some(BACKOFF)),
-                Err(error) if error.code == UNSUPPORTED_VERSION => UNKNOWN,
-                found => found?,
-            };
-            Ok(None)
-        })?;
-        Ok(choice)
+        let deadline = timer.now().elapsed + timeout;
+        loop {
+            let in_time = timer.now().elapsed < deadline;
+            match look_up(cluster, &config.application_id) {
+                Err(error) if error.class != ErrorClass::Fatal && in_time => timer.pause(BACKOFF).await,
+                Err(error) if error.code == UNSUPPORTED_VERSION => return Ok(UNKNOWN),
+                found => return Ok(found?),
+            }
+        }
     }
 
     pub(crate) fn log(&self, group: &str) {

@@ -1,26 +1,13 @@
 //! Checks the cluster before any thread starts, so that a wrong setup makes `start` fail instead of hang.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
-use super::{
-    control::takeover::{find_members_by_name, remove_member},
-    deployment::{ClusterAdmin, Deployment},
-    history::WarmStart,
-    topology::external_names,
-    wake::ThreadWaker,
-};
 use crate::{
-    clock::{Clock, Now},
-    cluster::{Admin, Cluster, ClusterError, ErrorClass},
-    config::StreamsConfig,
+    clock::Now,
+    cluster::{Admin, ClusterError, ErrorClass},
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
+    runtime::topology::external_names,
 };
 
 /// Checks that the brokers respond, the source topics exist, and joined topics are co-partitioned.
@@ -89,77 +76,6 @@ impl StartupCheck {
         let pause = self.pause;
         self.pause = (pause * 2).min(Duration::from_millis(500));
         Ok(Some(pause))
-    }
-}
-
-/// Runs the steps of start-up in real time.
-pub(crate) struct Startup<'a> {
-    pub(crate) clock: Clock,
-    pub(crate) cancelled: &'a AtomicBool,
-}
-
-impl Startup<'_> {
-    /// Repeats a step for as long as it returns a backoff. Fails with `ShutdownRequested` once cancelled.
-    pub(crate) fn repeat(&self, mut step: impl FnMut(Now) -> Result<Option<Duration>>) -> Result<()> {
-        while !self.cancelled.load(Relaxed) {
-            match step(self.clock.now())? {
-                Some(backoff) => std::thread::sleep(backoff),
-                None => return Ok(()),
-            }
-        }
-        Err(Error::new(ErrorKind::ShutdownRequested, "start-up was cancelled"))
-    }
-
-    /// Prepares the group for this topology.
-    pub(crate) fn deploy(
-        &self,
-        deployment: &mut Deployment,
-        cluster: &dyn Cluster,
-        admin: &mut dyn Admin,
-        config: &StreamsConfig,
-    ) -> Result<()> {
-        let group_id = &config.application_id;
-        let client_id = format!("{group_id}-start");
-        let Some(mut groups) = cluster.group_admin(&client_id)? else {
-            return Ok(());
-        };
-        let mut remover = None;
-        self.repeat(|now| {
-            let groups = groups.as_mut();
-            // A previous process with our `instance_name` would block a new topology until its session times out.
-            if deployment.found_previous_version
-                && remover.is_none()
-                && let Some(name) = &config.group.instance_name
-                && let Ok((members, _)) = find_members_by_name(groups, group_id, name)
-            {
-                let group = remover.insert(cluster.group(&client_id, group_id, Arc::new(ThreadWaker::default()))?);
-                for member in &members {
-                    remove_member(group.as_mut(), member);
-                }
-            }
-            deployment.step(ClusterAdmin { groups, topics: admin }, now)
-        })
-    }
-
-    /// Loads the history of a warm start, or waits until another instance has loaded it.
-    pub(crate) fn load(
-        &self,
-        mut warm_start: WarmStart,
-        cluster: &dyn Cluster,
-        admin: &mut dyn Admin,
-        id: &str,
-    ) -> Result<()> {
-        if warm_start.is_done() {
-            return Ok(());
-        }
-        let Some(mut groups) = cluster.group_admin(&format!("{id}-start"))? else {
-            let message = "history_before needs a cluster that implements Cluster::group_admin";
-            return Err(Error::new(ErrorKind::Configuration, message));
-        };
-        self.repeat(|now| {
-            let groups = groups.as_mut();
-            warm_start.step(ClusterAdmin { groups, topics: admin }, now)
-        })
     }
 }
 
