@@ -112,7 +112,7 @@ impl StoreMigration {
             if key_and_placement.is_some_and(|(bytes, (own, count))| partition_of(&bytes, count) != own)
                 && self.rows.has_value(stored)?
             {
-                if is_outdated || !self.keys.is_custom {
+                if is_outdated || !(self.keys.is_custom || self.keys.is_ordered) {
                     return Err(if self.keys.spec.logging {
                         MigrationFailure::Misplaced
                     } else {
@@ -198,7 +198,7 @@ impl KeyMigration {
             }
             let name = &*store.keys.spec.name;
             if store.misplaced_rows > 0 {
-                let message = "records with the keys of these rows go to other partitions; if the processor stores rows by record \
+                let message = "records with the keys of these rows go to other partitions; if the operator stores rows by record \
                      key, it no longer finds them (see docs/keys.md)";
                 repeats::warn_times(
                     store.misplaced_rows,

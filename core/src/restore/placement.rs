@@ -95,6 +95,7 @@ impl PlacementScan {
             Some(bytes) if partition_of(&bytes, self.partitions) == self.partition => {
                 (new_key != key).then_some(Finding::Outdated)
             }
+            Some(_) if self.keys.is_ordered && new_key == key => None,
             Some(bytes) if self.keys.is_custom && new_key == key => Some(Finding::MaybeMisplaced(murmur2(&bytes))),
             Some(_) => Some(Finding::Misplaced),
         };

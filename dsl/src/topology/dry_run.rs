@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
 use super::{Subtopology, Topology, instantiate::assemble_task};
-use crate::engine::{NoOutput, ProcessError, TaskEnvironment, TaskGraph};
+use crate::engine::{NoOutput, ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
 
 /// The committed state of a task, as read from the cluster.
 pub struct CommittedTask {
@@ -21,7 +21,8 @@ pub struct CommittedTask {
 impl Topology {
     /// Returns the first error that prevents the back-fill of any of `tasks`. If planning itself fails, the failure is
     /// ignored, and the running task reports it.
-    /// `replayed` lists the stores that can be restored from their source topics.
+    /// `replayed` lists the stores that can be restored from their source topics. If `rows_move` between partitions, no
+    /// back-fill is possible, because both must come before any input.
     #[doc(hidden)]
     pub fn backfill_obstacle(
         &self,
@@ -29,12 +30,19 @@ impl Topology {
         tasks: &[CommittedTask],
         replayed: &[Arc<str>],
         is_exactly_once: bool,
+        rows_move: bool,
     ) -> Option<ProcessError> {
         let graph = self.build_empty_task(subtopology)?;
         tasks.iter().find_map(|task| {
             graph.restore_marks(&task.entries, &task.source_times);
             let obstacles = self.plan_backfill_with(&graph, replayed, Some(&task.filled), is_exactly_once);
-            obstacles.ok()?.into_iter().next()
+            if !rows_move {
+                return obstacles.ok()?.into_iter().next();
+            }
+            let message = "rows must move between partitions, and the deployment also adds an operator to a table; deploy \
+                the new key encoding alone first";
+            let error = || *ProcessError::new(ProcessErrorKind::Other, &"back-fill".into(), message);
+            graph.needs_backfill().then(error)
         })
     }
 

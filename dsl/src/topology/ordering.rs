@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
+    InternalTopic, SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
     holding::async_settings,
     node::{Node, NodeKind, Role, descendants, internal_sink, is_internal, reachable, store_owner},
     time_flow::timing,
@@ -79,6 +79,11 @@ impl Topology {
     }
 }
 
+/// Gives a repartition topic the name that it has in an ordered topology.
+pub(super) fn rename(topic: &mut InternalTopic) {
+    topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into();
+}
+
 /// Checks the settings, renames the repartition topics, and disables caches that would let commits decide the order.
 pub(super) fn prepare(writer: &mut TopologyWriter) {
     if !writer.event_time.ordered {
@@ -97,7 +102,7 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
             | NodeKind::Sink {
                 target: SinkTarget::Internal(topic),
                 ..
-            } => topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into(),
+            } => rename(topic),
             NodeKind::Source {
                 topics: SourceTopics::Pattern(_),
                 ..

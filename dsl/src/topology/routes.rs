@@ -81,8 +81,12 @@ impl TopologyWriter {
             write_at(&*serde, key, &SerdeContext::key(topic, &Headers::new()), &mut bytes)?;
             Ok(Some(serde.partition_bytes(&bytes).unwrap_or(&bytes).to_vec()))
         };
+        let mut topic = topic.clone();
+        if self.event_time.ordered {
+            super::ordering::rename(&mut topic);
+        }
         let route = Route {
-            topic: topic.clone(),
+            topic,
             codec: Arc::new(key.clone()),
             write: Box::new(write),
         };
@@ -129,6 +133,10 @@ impl Topology {
     /// Returns why the rows of a sub-topology cannot follow the records of `topic` to other partitions, if there is a reason.
     #[doc(hidden)]
     pub fn move_obstacle(&self, part: &Subtopology, topic: &str, application_id: &str) -> Option<String> {
+        if self.inner.event_time.ordered {
+            // A task cannot drain its input while upstream tasks send no ordering markers.
+            return Some("the topology is ordered".to_owned());
+        }
         let routes = self.input_routes(part, application_id);
         let route = |input: &TopicRef| routes.iter().find(|(name, _)| *name == input.full_name(application_id));
         for group in &part.copartition_groups {

@@ -25,16 +25,18 @@ pub(in crate::runtime) fn backfill_error(obstacle: ProcessError) -> Error {
         .advised("apply this remedy, or start the previous version again")
 }
 
-pub(super) struct BackfillDryRun<'a> {
-    pub(super) topology: &'a Topology,
-    pub(super) config: &'a StreamsConfig,
-    pub(super) offsets: &'a [OffsetToCommit],
+pub(in crate::runtime) struct BackfillDryRun<'a> {
+    pub(in crate::runtime) topology: &'a Topology,
+    pub(in crate::runtime) config: &'a StreamsConfig,
+    pub(in crate::runtime) offsets: &'a [OffsetToCommit],
     /// The row count of each scanned changelog. Any other changelog is assumed to have rows unless it is empty.
-    pub(super) rows: &'a BTreeMap<String, usize>,
+    pub(in crate::runtime) rows: &'a BTreeMap<String, usize>,
+    /// Whether to check only that no back-fill is needed, because rows move between partitions.
+    pub(in crate::runtime) rows_move: bool,
 }
 
 impl BackfillDryRun<'_> {
-    pub(super) fn find_backfill_error(
+    pub(in crate::runtime) fn find_backfill_error(
         &self,
         admin: &mut ClusterAdmin<'_>,
         subtopology: &Subtopology,
@@ -64,9 +66,13 @@ impl BackfillDryRun<'_> {
             }
         }
         let tasks = Vec::from_iter(tasks.into_values());
-        let obstacle = self
-            .topology
-            .backfill_obstacle(subtopology, &tasks, &replayed, self.config.exactly_once());
+        let obstacle = self.topology.backfill_obstacle(
+            subtopology,
+            &tasks,
+            &replayed,
+            self.config.exactly_once(),
+            self.rows_move,
+        );
         Ok(obstacle.map(backfill_error))
     }
 

@@ -17,7 +17,7 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-pub(super) use backfills::backfill_error;
+pub(super) use backfills::{BackfillDryRun, backfill_error};
 pub(crate) use cluster_admin::ClusterAdmin;
 pub(super) use manifests::{ManifestReader, StoredManifest, create_topic};
 pub(crate) use manifests::{ManifestWriter, UnrecordedManifest};
@@ -100,6 +100,8 @@ enum Stage {
     /// reports the error only if it is unchanged. Otherwise a faster instance of this same version may have caused the
     /// rejection.
     Reject(ManifestReader, u64, Error),
+    /// The review has passed, but a new manifest must also wait for the check of the key encodings.
+    CheckKeys,
     /// Prepares the group. Holds the manifest to record, if there is a new one.
     PrepareGroup(Option<ReviewedManifest>),
     Write(ManifestWriter),
@@ -128,6 +130,8 @@ pub(crate) struct Deployment {
     group: Option<GroupDescription>,
     /// Whether the topics of each keyed operator have been checked for co-partitioning.
     copartitioning_checked: bool,
+    /// Whether a new key encoding could move rows between partitions, and that has not been checked.
+    has_unchecked_keys: bool,
     /// Whether start-up has already waited `JOIN_GRACE_PERIOD` for a concurrently starting version to join the group.
     has_waited_for_join: bool,
     unrecorded: Option<UnrecordedManifest>,
@@ -152,7 +156,9 @@ pub(crate) struct Deployment {
 impl Deployment {
     pub(crate) fn new(topology: &Topology, config: &Arc<StreamsConfig>, cluster: Arc<dyn Cluster>) -> Self {
         let declared = topology::describe(topology, config);
+        let has_routes = |part| !topology.input_routes(part, &config.application_id).is_empty();
         Self {
+            has_unchecked_keys: topology.subtopologies().iter().any(has_routes),
             description: declared.clone(),
             declared,
             cluster,
@@ -189,9 +195,20 @@ impl Deployment {
         self.manifest.ordered && self.reads_compact_offsets
     }
 
-    /// Returns `None` once the application may join its group, or else the backoff before the next step.
+    /// Returns whether the caller must check the key encodings before the next step. That can take long, so the next
+    /// step inspects the cluster again.
+    pub(crate) fn take_key_check(&mut self) -> bool {
+        let is_due = matches!(self.stage, Stage::CheckKeys);
+        if is_due {
+            (self.stage, self.has_unchecked_keys, self.repeats_since) = (Stage::Inspect, false, None);
+        }
+        is_due
+    }
+
+    /// Returns the backoff before the next step. Returns `None` once the application may join its group, unless
+    /// [`take_key_check`](Self::take_key_check) returns true.
     pub(crate) fn step(&mut self, mut admin: ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
-        while !self.description.subtopologies.is_empty() && !matches!(self.stage, Stage::Done) {
+        while !self.description.subtopologies.is_empty() && !matches!(self.stage, Stage::CheckKeys | Stage::Done) {
             let mut began = *self.began.get_or_insert(now.elapsed);
             let was_inspecting = matches!(self.stage, Stage::Inspect);
             let outcome = self.attempt(&mut admin, now);
@@ -215,11 +232,11 @@ impl Deployment {
 
     /// Runs the current stage, and returns the next one.
     fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult<Stage> {
-        let (cluster, config) = (self.cluster.clone(), self.config.clone());
+        let (cluster, id) = (self.cluster.clone(), &self.config.application_id.clone());
         match &mut self.stage {
             Stage::Inspect => self.inspect(admin).map(|()| Stage::Read(ManifestReader::default())),
             Stage::Read(reader) => {
-                let stored = reader.read(&*cluster, admin, &config.application_id)?;
+                let stored = reader.read(&*cluster, admin, id)?;
                 self.reads_compact_offsets = matches!(&stored, StoredManifest::Manifest(m) if m.reads_compact_offsets);
                 Ok(Stage::Review(Box::new(Review::new(self, stored))))
             }
@@ -233,13 +250,19 @@ impl Deployment {
                     }
                     record => record?,
                 };
+                // With a backup, the group may lack its offsets. The interrupted deployment has passed the check.
+                if record.is_some() && self.has_unchecked_keys && admin.backup_offsets(id)?.is_empty() {
+                    return Ok(Stage::CheckKeys);
+                }
                 if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited_for_join, true) {
                     self.stage = Stage::Inspect;
                     return Err(Failure::Unfinished(JOIN_GRACE_PERIOD));
                 }
+                review.log_changes();
                 Ok(Stage::PrepareGroup(record))
             }
-            Stage::Reject(reader, generation, error) => match reader.read(&*cluster, admin, &config.application_id)? {
+            Stage::CheckKeys => Ok(Stage::CheckKeys),
+            Stage::Reject(reader, generation, error) => match reader.read(&*cluster, admin, id)? {
                 StoredManifest::Manifest(current) if current.generation != *generation => Ok(Stage::Inspect),
                 _ => Err(Failure::Fatal(error.clone())),
             },
@@ -263,7 +286,7 @@ impl Deployment {
                 self.unrecorded = None;
                 Ok(next)
             }
-            Stage::Confirm(reader) => match reader.read(&*cluster, admin, &config.application_id)? {
+            Stage::Confirm(reader) => match reader.read(&*cluster, admin, id)? {
                 StoredManifest::Manifest(first) if !first.agrees_with(&self.manifest) => {
                     (self.stage, self.has_waited_for_join) = (Stage::Inspect, false);
                     Err(self.concurrent_change())

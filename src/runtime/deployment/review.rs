@@ -166,9 +166,7 @@ impl Review {
         if policy != TopologyChanges::Always && !self.changes.is_empty() {
             self.check_backfills(admin)?;
         }
-        let record = self.manifest_to_record(admin, has_other_topics)?;
-        self.log_changes(has_other_topics);
-        Ok(record)
+        self.manifest_to_record(admin, has_other_topics)
     }
 
     /// Returns a change that rules out a rolling upgrade. Such a change is safe only if the previous version writes
@@ -196,7 +194,8 @@ impl Review {
         })
     }
 
-    fn log_changes(&self, has_other_topics: bool) {
+    pub(super) fn log_changes(&self) {
+        let has_other_topics = self.old.internal_topics() != self.new.internal_topics();
         // Without a stored manifest, most reported changes are not real. The group just does not know these details.
         let is_informative =
             matches!(self.stored, StoredManifest::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
@@ -244,6 +243,7 @@ impl Review {
                     config: &self.config,
                     offsets: self.offsets.as_deref().unwrap_or_default(),
                     rows: &self.suppress_row_counts,
+                    rows_move: false,
                 };
                 let Some(error) = dry_run.find_backfill_error(admin, subtopology)? else {
                     self.next_backfill_check += 1;

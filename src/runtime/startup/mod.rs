@@ -21,7 +21,7 @@ use super::{
     source_counts::SourceCounts,
     state_dir,
     state_machine::StateMachine,
-    state_move::{self, Reader},
+    state_move::{self, Mode, Reader},
     steps::Timer,
     wake::ThreadWaker,
 };
@@ -65,7 +65,7 @@ impl Startup {
         timer.repeat(|now| self.connectors.create_topics(admin, now)).await?;
         self.load_history(timer, admin).await?;
         let reader = Reader::new(timer, &*self.cluster, admin, &config);
-        let topology = state_move::prepare(reader, self.topology, &self.engine).await?;
+        let topology = state_move::prepare(reader, self.topology, &self.engine, Mode::Request).await?;
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             state: StateMachine::new(&config.application_id, stream_threads(&topology, &config)),
@@ -152,6 +152,10 @@ impl Startup {
             }
             match deployment.step(ClusterAdmin { groups, topics: admin }, timer.now())? {
                 Some(backoff) => timer.pause(backoff).await,
+                None if deployment.take_key_check() => {
+                    let reader = Reader::new(timer, &**cluster, admin, config);
+                    state_move::prepare(reader, self.topology.clone(), &self.engine, Mode::Check).await?;
+                }
                 None => return Ok(deployment),
             }
         }

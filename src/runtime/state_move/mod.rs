@@ -11,13 +11,22 @@ mod input_partitioning;
 mod reader;
 mod survey;
 
-use std::{collections::BTreeSet, ops::Range, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    time::Duration,
+};
 
 use reader::Offsets;
 pub(crate) use reader::Reader;
 use survey::PlacementSurvey;
 
-use super::{REQUEST_TIMEOUT, topology::internal_names, updater::retry_if_transient};
+use super::{
+    REQUEST_TIMEOUT,
+    deployment::{BackfillDryRun, ClusterAdmin},
+    topology::internal_names,
+    updater::retry_if_transient,
+};
 use crate::{
     cluster::{ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     dsl::{
@@ -32,13 +41,26 @@ use crate::{
 
 const BACKOFF: Duration = Duration::from_millis(500);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Writes nothing, and fails if a request would fail.
+    Check,
+    Request,
+}
+
 /// Returns the topology to run, once no rows need to move or the tasks will move them.
-pub(crate) async fn prepare<'a>(reader: Reader<'a>, topology: Topology, engine: &'a StateEngine) -> Result<Topology> {
+pub(crate) async fn prepare<'a>(
+    reader: Reader<'a>,
+    topology: Topology,
+    engine: &'a StateEngine,
+    mode: Mode,
+) -> Result<Topology> {
     let (timer, config) = (reader.timer, reader.config);
     let mut request = MoveRequest {
         reader,
         topology,
         engine,
+        mode,
         found_members: false,
         is_required: false,
     };
@@ -79,6 +101,7 @@ struct MoveRequest<'a> {
     reader: Reader<'a>,
     topology: Topology,
     engine: &'a StateEngine,
+    mode: Mode,
     found_members: bool,
     /// Whether start-up must fail if the check cannot complete.
     is_required: bool,
@@ -94,11 +117,6 @@ impl MoveRequest<'_> {
             self.keep_input_partitioning(subtopology).await?;
         }
         for subtopology in topology.subtopologies() {
-            // Ordered topologies cannot move rows: a task cannot drain its input while upstream tasks send no ordering
-            // markers. Their tasks report misplaced rows themselves.
-            if self.topology.event_time().ordering_slack().is_some() {
-                continue;
-            }
             if let Some(mut committed) = self.offsets_if_rows_must_move(subtopology).await? {
                 examined_offsets.append(&mut committed);
                 topics.extend(internal_names(&subtopology.sources, &self.reader.config.application_id));
@@ -151,8 +169,9 @@ impl MoveRequest<'_> {
             return Ok(None);
         }
         self.check_obstacles(subtopology, &findings.changed)?;
+        self.check_no_backfill(subtopology).await?;
         (0..count).try_for_each(|partition| self.check_unlogged(subtopology, (partition, count), &unlogged))?;
-        for store in findings.unrouted {
+        for store in findings.unrouted.iter().filter(|_| self.mode == Mode::Request) {
             tracing::warn!(
                 store,
                 "records move to other partitions, but the rows of this store stay, because its keys have another type"
@@ -175,6 +194,26 @@ impl MoveRequest<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn check_no_backfill(&mut self, subtopology: &Subtopology) -> Result<()> {
+        let (reader, rows) = (&mut self.reader, &BTreeMap::new());
+        let Some(mut groups) = reader.cluster.group_admin(&reader.client_id())? else {
+            return Ok(());
+        };
+        let inputs = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
+        let inputs = Vec::from_iter(inputs.map(|topic| topic.full_name(&reader.config.application_id)));
+        let partitions = reader.partitions(&inputs)?;
+        let dry_run = BackfillDryRun {
+            topology: &self.topology,
+            config: reader.config,
+            offsets: &Vec::from_iter(reader.committed(partitions, false).await?.into_values()),
+            rows,
+            rows_move: true,
+        };
+        let (groups, topics) = (groups.as_mut(), &mut *reader.admin);
+        let error = dry_run.find_backfill_error(&mut ClusterAdmin { groups, topics }, subtopology)?;
+        error.map_or(Ok(()), Err)
     }
 
     /// Fails if a store without a changelog has local rows that a move would lose. `placement` is (partition, count).
@@ -203,7 +242,12 @@ impl MoveRequest<'_> {
         let offsets: Vec<_> = bounds.iter().map(request).collect();
         let group = &self.reader.config.application_id;
         let current = self.reader.committed(bounds.into_keys().collect(), true).await;
-        if current.is_ok_and(|current| current == *examined_offsets) {
+        if self.mode == Mode::Check {
+            let found = groups.members(group, REQUEST_TIMEOUT).map_err(retry_if_transient)?;
+            if found.is_none_or(|found| found.members.is_empty()) {
+                return Ok(());
+            }
+        } else if current.is_ok_and(|current| current == *examined_offsets) {
             match groups.commit(group, &offsets, REQUEST_TIMEOUT) {
                 Err(error) if error.class == ErrorClass::Migrated => {}
                 Err(error) => return Err(retry_if_transient(error)),

@@ -20,7 +20,7 @@ use crate::{
     error::Result,
     restore::{Finding, PlacementScan},
     runtime::topology::{external_names, internal_names},
-    task::{has_checked_keys, partition_of},
+    task::{has_checked_keys, order::is_marker, partition_of},
 };
 
 const SAMPLE_RECORDS: i64 = 64;
@@ -228,7 +228,8 @@ impl<'a> PlacementSurvey<'a> {
         let (count, mut is_misplaced) = (self.count(input), false);
         reader
             .read(&ranges, reader.config.isolation(), |index, record| {
-                let bytes = record.key.and_then(|key| partition_key(route, key));
+                let key = record.key.filter(|_| !is_marker(record.value));
+                let bytes = key.and_then(|key| partition_key(route, key));
                 is_misplaced |= bytes.is_some_and(|bytes| partition_of(&bytes, count) != ranges[index].0.partition);
                 Ok(())
             })
@@ -246,7 +247,9 @@ impl<'a> PlacementSurvey<'a> {
         route: &KeyRoute,
         findings: &Findings,
     ) -> Result<bool> {
-        let Some(suspect_rows) = findings.suspect_rows.get(&route.topic) else {
+        // The releases that partitioned by those bytes had no ordered topics.
+        let is_ordered = self.topology.event_time().ordering_slack().is_some();
+        let Some(suspect_rows) = findings.suspect_rows.get(&route.topic).filter(|_| !is_ordered) else {
             return Ok(false);
         };
         let bounds = reader.bounds(&self.upstream_topics(), reader.config.isolation())?;

@@ -1,6 +1,7 @@
 //! Deploys changed versions of an application: each change keeps the state, or is rejected with a remedy that works.
 
 mod guarantees;
+mod key_fields;
 mod manifest_topic;
 mod overlap;
 mod partitions;
