@@ -7,6 +7,9 @@ use crate::cluster::{
     Admin, GroupAdmin, Isolation, OffsetToCommit, Result, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
 };
 
+/// The most offsets per commit. They form one record batch, which brokers limit to 1 MiB.
+pub(in crate::runtime) const BATCH_OFFSETS: usize = 200;
+
 /// Admin access to the cluster, without group membership.
 pub(crate) struct ClusterAdmin<'a> {
     pub(crate) groups: &'a mut dyn GroupAdmin,
@@ -53,6 +56,11 @@ impl ClusterAdmin<'_> {
             count.is_some_and(|count| o.partition.partition < *count)
         });
         Ok(offsets)
+    }
+
+    /// Commits any number of offsets. After a failure, some may be committed.
+    pub(super) fn commit(&mut self, group: &str, offsets: &[OffsetToCommit]) -> Result<()> {
+        (offsets.chunks(BATCH_OFFSETS)).try_for_each(|batch| self.groups.commit(group, batch, REQUEST_TIMEOUT))
     }
 
     pub(super) fn backup_offsets(&mut self, application_id: &str) -> Result<Vec<OffsetToCommit>> {

@@ -87,9 +87,7 @@ impl Deployment {
             }
         }
         let offsets = admin.committed(group)?;
-        if !offsets.is_empty() {
-            admin.groups.commit(&backup_group(group), &offsets, REQUEST_TIMEOUT)?;
-        }
+        admin.commit(&backup_group(group), &offsets)?;
         // Another instance may have recreated the group and resumed processing in the meantime.
         let current_offsets = admin.committed(group)?;
         let current_group = admin.groups.describe(group, REQUEST_TIMEOUT)?;
@@ -113,7 +111,7 @@ impl Deployment {
         };
         let offsets = missing(&admin.committed(group)?);
         if !offsets.is_empty() {
-            admin.groups.commit(group, &offsets, REQUEST_TIMEOUT)?;
+            admin.commit(group, &offsets)?;
             if !missing(&admin.committed(group)?).is_empty() {
                 return Err(self.concurrent_change());
             }

@@ -18,6 +18,7 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 pub(super) use backfills::{BackfillDryRun, backfill_error};
+pub(super) use cluster_admin::BATCH_OFFSETS;
 pub(crate) use cluster_admin::ClusterAdmin;
 pub(super) use manifests::{ManifestReader, StoredManifest, create_topic};
 pub(crate) use manifests::{ManifestWriter, UnrecordedManifest};

@@ -79,17 +79,13 @@ impl Deployment {
             .into_iter()
             .map(|(offset, metadata)| OffsetToCommit { metadata, ..offset });
         // The broker rejects this commit while the group has members.
-        admin
-            .groups
-            .commit(group, &Vec::from_iter(offsets), REQUEST_TIMEOUT)
-            .map_err(|error| {
-                let message =
-                    format!("an operator that was removed earlier returns, and its offsets cannot be updated: {error}");
-                Failure::Retriable(
-                    Error::new(ErrorKind::TopologyChanged, message)
-                        .advised("stop all instances, then start this version"),
-                )
-            })?;
+        admin.commit(group, &Vec::from_iter(offsets)).map_err(|error| {
+            let message =
+                format!("an operator that was removed earlier returns, and its offsets cannot be updated: {error}");
+            Failure::Retriable(
+                Error::new(ErrorKind::TopologyChanged, message).advised("stop all instances, then start this version"),
+            )
+        })?;
         self.stage = prepared;
         Ok(())
     }

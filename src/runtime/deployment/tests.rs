@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     client::ClusterExt,
-    cluster::memory::MemoryCluster,
+    cluster::{OffsetToCommit, TopicPartition, memory::MemoryCluster},
     dsl::prelude::{I64Serde, StreamsBuilder, StringSerde, TimeWindows},
 };
 
@@ -62,4 +62,25 @@ fn concurrently_written_rows_reject_only_a_different_topology_version() {
     complete(&mut same).unwrap();
     let error = complete(&mut other).unwrap_err();
     assert!(error.to_string().contains("was 5000 ms and is 9000 ms"), "{error}");
+}
+
+#[test]
+fn offsets_that_exceed_one_commit_are_restored_from_the_backup() {
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["in"], 600).unwrap();
+    let (mut groups, mut topics) = (
+        cluster.group_admin("test").unwrap().unwrap(),
+        cluster.admin("test").unwrap(),
+    );
+    let offset = |n| OffsetToCommit::new(TopicPartition::new("in", n), 0, "x".repeat(4_000));
+    let (offsets, backup) = (
+        Vec::from_iter((0..600).map(offset)),
+        cluster_admin::backup_group("shop"),
+    );
+    assert!(groups.commit(&backup, &offsets, REQUEST_TIMEOUT).is_err());
+    let (groups, topics) = (groups.as_mut(), topics.as_mut());
+    let mut admin = ClusterAdmin { groups, topics };
+    admin.commit(&backup, &offsets).unwrap();
+    complete(&mut deployment(&cluster, 1)).unwrap();
+    assert!(admin.committed("shop").unwrap() == offsets);
 }

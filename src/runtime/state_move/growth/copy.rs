@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::{Isolation, NoopWaker, OffsetToCommit},
     runtime::{
-        deployment::AttemptResult,
+        deployment::{AttemptResult, BATCH_OFFSETS},
         sources::{PositionReader, SourceRecord, SourceWriter, pending},
         state_move::reader::Reader,
     },
@@ -26,8 +26,6 @@ const SOURCE: &str = "@state-move";
 const VERSION: u32 = 1;
 const BATCH_RECORDS: usize = 10_000;
 const BATCH_BYTES: usize = 4 << 20;
-/// The most offsets per commit. They form one record batch, which brokers limit to 1 MiB.
-const BATCH_OFFSETS: usize = 200;
 
 /// The progress of a move, stored as JSON.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
