@@ -40,6 +40,7 @@ mod offset_reset;
 mod old_state;
 mod ordered;
 mod ordered_lag;
+mod own_updates;
 mod queries;
 mod query_completeness;
 mod query_failover;

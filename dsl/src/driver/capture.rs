@@ -116,7 +116,7 @@ impl Capture {
             timestamp: record.timestamp,
             headers: record.headers,
         });
-        looped_back.stamp = self.stamp.get().0;
+        (looped_back.stamp, looped_back.lane) = self.stamp.get();
         self.looped_back.borrow_mut().push_back((input.source, looped_back));
         // Remove the internal header, so that captured records match those of Kafka Streams.
         if !record.headers.is_empty() {

@@ -1,38 +1,90 @@
 //! The clock of an ordered topology in the driver, which stamps input records in the order in which they are piped.
+//! It also holds the records that the topology writes to itself, and releases them in the order of an application.
 //!
 //! A *stamp* is a position in the time order: a time and a *tie-breaker*. A *lane* is a group of inputs
 //! that are processed in stamp order. *Due work* is work that time triggers, such as closing a window. An *event* is a
 //! piped record or an explicit advance of stream time. `engine/schedule.rs` has the layout of a stamp.
-use std::cell::Cell;
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+};
 
+use super::queues::QueuedRecord;
 use crate::{
-    engine::{SourceIndex, TaskGraph},
+    engine::{SourceIndex, TaskGraph, TopicRef},
     topology::Topology,
 };
 
 /// The lowest tie-breaker (the low 64 bits of a stamp) of an input record. It is above that of any due work.
 const MIN_TIE_BREAKER: u64 = 1 << 63;
 
+/// The order of looped-back records. A task waits for upstream lanes, and takes equal stamps by input, then by writer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    stamp: u128,
+    /// The number of lanes in `DriverClock::lanes` up to and including the reader.
+    lanes: usize,
+    input: Option<usize>,
+    writer: Option<u16>,
+    sequence: u64,
+}
+
 pub(super) struct DriverClock {
-    /// The lane of each source, if it has one.
-    lanes: Vec<Option<usize>>,
+    topology: Topology,
+    /// The topic of each source, and its lane if it has one.
+    sources: Vec<(TopicRef, Option<usize>)>,
+    /// All lanes, upstream first.
+    lanes: Vec<usize>,
+    held: RefCell<BTreeMap<Position, (SourceIndex, Box<QueuedRecord>)>>,
+    sequence: Cell<u64>,
     time: Cell<i64>,
     events: Cell<u64>,
 }
 
 impl DriverClock {
-    /// Creates the clock, or returns `None` if no operator follows it.
+    /// Creates the clock, or returns `None` if the topology has nothing to order.
     pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
-        let lanes = graph.sources().iter().map(|topic| topology.order_plan().lane_of(topic));
-        graph.has_schedule(None).then(|| Self {
-            lanes: lanes.collect(),
+        let plan = topology.order_plan();
+        let sources = graph.sources().iter().map(|topic| (topic.clone(), plan.lane_of(topic)));
+        (!plan.lanes.is_empty()).then(|| Self {
+            topology: topology.clone(),
+            sources: sources.collect(),
+            lanes: plan.lanes_upstream_first(),
+            held: RefCell::default(),
+            sequence: Cell::new(0),
             time: Cell::new(-1),
             events: Cell::new(0),
         })
     }
 
     pub(super) fn lane(&self, source: SourceIndex) -> Option<usize> {
-        *self.lanes.get(source.0 as usize)?
+        self.sources.get(source.0 as usize)?.1
+    }
+
+    pub(super) fn hold(&self, source: SourceIndex, record: Box<QueuedRecord>) {
+        let (plan, (topic, lane)) = (self.topology.order_plan(), &self.sources[source.0 as usize]);
+        let reader = self.lanes.iter().position(|other| Some(*other) == *lane);
+        let writer = plan
+            .writers_of(topic)
+            .find(|(_, writer)| writer.lanes.contains(&record.lane));
+        let position = Position {
+            stamp: record.stamp,
+            lanes: reader.map_or(self.lanes.len(), |index| index + 1),
+            input: plan.sources.iter().position(|other| other == topic),
+            writer: writer.map(|(number, _)| number),
+            sequence: self.sequence.replace(self.sequence.get() + 1),
+        };
+        self.held.borrow_mut().insert(position, (source, record));
+    }
+
+    /// Returns the stamp of the next held record, and the lanes whose due work up to that stamp precedes it.
+    pub(super) fn peek(&self) -> Option<(u128, &[usize])> {
+        let next = *self.held.borrow().first_key_value()?.0;
+        Some((next.stamp, &self.lanes[..next.lanes]))
+    }
+
+    pub(super) fn pop(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
+        Some(self.held.borrow_mut().pop_first()?.1)
     }
 
     /// Returns the stamp of the last event.

@@ -213,13 +213,38 @@ impl Core {
 
     /// Processes the queued records and the work that is due, each with all its downstream effects.
     fn run_ready_work(&self) -> Result<()> {
-        self.process_ready_records()?;
-        let Some(clock) = &self.clock else { return Ok(()) };
-        while self.graph.run_due(None, clock.stamp(), &mut || true)? {
-            self.commit()?;
-            self.process_ready_records()?;
+        let Some(clock) = &self.clock else {
+            return self.process_ready_records();
+        };
+        loop {
+            while let Some((source, record)) = self.capture.take_next_looped_back() {
+                match self.graph.is_global(source) {
+                    true => self.enqueue(source, *record)?,
+                    false => clock.hold(source, record),
+                }
+            }
+            if self.run_due_work(clock)? {
+                self.commit()?;
+            } else if let Some((source, record)) = clock.pop() {
+                self.process_unqueued(source, PipedRecord::from_queued(&record), Some(record.stamp))?;
+                self.capture.recycle(record);
+            } else {
+                return Ok(());
+            }
         }
-        Ok(())
+    }
+
+    /// Runs the earliest due work that precedes the next held record. Returns false if there is none.
+    fn run_due_work(&self, clock: &DriverClock) -> Result<bool> {
+        let Some((stamp, lanes)) = clock.peek() else {
+            return Ok(self.graph.run_due(None, clock.stamp(), &mut || true)?);
+        };
+        for lane in lanes {
+            if self.graph.run_due(Some(*lane), stamp, &mut || true)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Processes one record. In an ordered topology, a looped-back record has a `stamp`, the position in the time order
@@ -233,9 +258,6 @@ impl Core {
                 self.run_ready_work()?;
             }
             let stamp = stamp.unwrap_or(clock.stamp());
-            while self.graph.run_due(Some(lane), stamp, &mut || true)? {
-                self.commit()?;
-            }
             self.graph.enter_stamp(lane, stamp);
             self.capture.set_stamp((stamp, lane));
         }
@@ -365,7 +387,7 @@ impl Core {
             };
             self.update_head(source)?;
             if timestamp != SKIPPED_TIMESTAMP {
-                with_raw(&record, |raw| self.process(source, raw, timestamp, Some(record.stamp)))?;
+                with_raw(&record, |raw| self.process(source, raw, timestamp, None))?;
             }
             self.after_step()?;
             self.loop_back()?;
@@ -435,7 +457,7 @@ impl Core {
         while self.needs_no_queue()
             && let Some((source, record)) = self.capture.take_sole_looped_back()
         {
-            self.process_unqueued(source, PipedRecord::from_queued(&record), Some(record.stamp))?;
+            self.process_unqueued(source, PipedRecord::from_queued(&record), None)?;
             self.capture.recycle(record);
         }
         while let Some((source, record)) = self.capture.take_next_looped_back() {

@@ -68,6 +68,8 @@ pub(super) struct QueuedRecord {
     pub(super) headers: Headers,
     /// In an ordered topology, if the topology itself wrote this record: the position of its cause in the time order.
     pub(super) stamp: u128,
+    /// The lane that wrote such a record.
+    pub(super) lane: usize,
 }
 
 impl QueuedRecord {

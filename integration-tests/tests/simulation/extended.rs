@@ -161,3 +161,8 @@ fn further_combinations_equal_the_model() {
 fn further_lifecycle_events_cause_no_loss_or_duplicates() {
     assert!(run_without_failure(lifecycle::FIRST_SEED + 40..lifecycle::FIRST_SEED + 100).compared > 0);
 }
+
+#[test]
+fn the_test_driver_equals_a_replay() {
+    super::driver_equals_a_replay(5_000);
+}

@@ -282,6 +282,20 @@ fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }
 
+fn driver_equals_a_replay(seeds: u64) {
+    let compared = millstream_integration_tests::simulation::combinations::compare_driver_with_replay(0..seeds);
+    let (rows, cycles) = compared.unwrap_or_else(|difference| panic!("{difference}"));
+    assert!(
+        rows > 10 * seeds && cycles > seeds / 300,
+        "{rows} rows, {cycles} cycles"
+    );
+}
+
+#[test]
+fn the_test_driver_equals_a_replay() {
+    driver_equals_a_replay(300);
+}
+
 #[test]
 fn at_least_once_combinations_lose_no_input() {
     combinations_pass(Mode::AtLeastOnce, 0..40);

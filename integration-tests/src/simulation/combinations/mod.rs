@@ -10,6 +10,7 @@ mod change;
 mod compare;
 mod coverage;
 mod draw;
+mod driver;
 mod functions;
 mod growth;
 mod ingress;
@@ -26,6 +27,7 @@ use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, SeedRng};
 use case::{Adjust, Arrival, Case};
 pub use coverage::Pairs;
+pub use driver::compare_driver_with_replay;
 use model::Results;
 use plan::{CLOSING_KEY, Contract, Plan};
 

@@ -13,7 +13,7 @@ use super::functions::DELETED;
 use super::plan::{Defined, Op, Plan, source_topic};
 
 /// The rows of a topic, as `(partition, (key, value, time))`.
-type Rows = Vec<(i32, (i64, i64, i64))>;
+pub(super) type Rows = Vec<(i32, (i64, i64, i64))>;
 
 /// Compares replays with two simulator runs: `runs[0]` had live input, and `runs[1]` a backlog. Returns the number of
 /// rows that were compared with each run.
@@ -46,7 +46,7 @@ pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2
     Ok(compared)
 }
 
-fn same_rows(found: &Rows, expected: &Rows) -> Result<u64, String> {
+pub(super) fn same_rows(found: &Rows, expected: &Rows) -> Result<u64, String> {
     match (0..found.len().max(expected.len())).find(|n| found.get(*n) != expected.get(*n)) {
         Some(n) => Err(format!(
             "row {n} is {:?} instead of {:?}",
@@ -57,7 +57,7 @@ fn same_rows(found: &Rows, expected: &Rows) -> Result<u64, String> {
     }
 }
 
-fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
+pub(super) fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
     let table = |rows: &Rows| {
         sequences(
             rows.iter().map(|(_, row)| *row).collect(),
@@ -70,7 +70,7 @@ fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
 }
 
 /// Returns the rows of each output topic.
-fn replay(plan: &Plan, threads: usize, round_rows: usize, evicts: bool) -> Result<Vec<Rows>, String> {
+pub(super) fn replay(plan: &Plan, threads: usize, round_rows: usize, evicts: bool) -> Result<Vec<Rows>, String> {
     let replay = Replay::new(&build::topology(plan, ORIGIN)?)
         .partitions(plan.output_partitions)
         .threads(threads)

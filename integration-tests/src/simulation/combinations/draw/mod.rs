@@ -9,7 +9,9 @@ mod rules;
 
 pub(super) use input::closing_records;
 pub(super) use operators::OPERATORS;
-pub(super) use rules::FOLLOW_FOREIGN_KEYS;
+pub(super) use rules::{FOLLOW_FOREIGN_KEYS, has_cycle};
+
+use millstream::prelude::Topology;
 
 use super::super::scenarios::{SeedRng, pick};
 use super::build;
@@ -32,6 +34,30 @@ pub(super) fn plan(draw: &mut SeedRng, contract: Contract) -> (Plan, Results) {
             if let Some(results) = results(&plan).filter(|results| !results.output.is_empty()) {
                 return (plan, results);
             }
+        }
+    }
+}
+
+/// Returns an ordered plan with one partition. Unless it has due work, an input may meet records that derive from
+/// itself. A replay runs all due work between two rows before its results return through a cycle.
+pub(super) fn sequential_plan(draw: &mut SeedRng) -> Plan {
+    loop {
+        let mut generator = Generator::new(draw, Contract::Ordered);
+        (
+            generator.allows_cycles,
+            generator.plan.caches,
+            generator.plan.closes_when_idle,
+        ) = (true, false, false);
+        // With this warning, the results of a replay depend on how soon the calls end.
+        let is_deterministic = |topology: Topology| !topology.warnings().concat().contains("Async::allow_reordering");
+        if generator.topology().is_some() && build::topology(&generator.plan, 0).is_ok_and(is_deterministic) {
+            let has_due_work = |op: Op| op.span() > 0 || op.ttl().is_some() || matches!(op, Op::Timers(_));
+            if has_cycle(&generator.plan) && generator.plan.nodes.iter().any(|node| has_due_work(node.op)) {
+                continue;
+            }
+            let mut plan = generator.plan.with_partitions(1);
+            plan.input = input::records(draw, &plan);
+            return plan;
         }
     }
 }
@@ -77,6 +103,7 @@ pub(super) fn branch(draw: &mut SeedRng, plan: &Plan) -> Option<Vec<Node>> {
         draw,
         plan: plan.clone(),
         depth: 2,
+        allows_cycles: false,
     };
     generator.chain(is_usable.then_some(at)?, 1)?;
     Some(generator.plan.nodes.split_off(plan.nodes.len()))
@@ -101,6 +128,7 @@ pub(super) struct Generator<'a> {
     plan: Plan,
     /// The current nesting depth of operators with two inputs. `two_inputs` limits it.
     depth: usize,
+    allows_cycles: bool,
 }
 
 impl<'a> Generator<'a> {
@@ -129,7 +157,12 @@ impl<'a> Generator<'a> {
             ingress: Default::default(),
             input: Vec::new(),
         };
-        Self { draw, plan, depth: 0 }
+        Self {
+            draw,
+            plan,
+            depth: 0,
+            allows_cycles: false,
+        }
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -179,7 +212,7 @@ impl<'a> Generator<'a> {
 
     fn operator(&mut self, at: usize) -> Option<usize> {
         let ((name, add), nodes) = (self.pick(&OPERATORS), self.plan.nodes.len());
-        let Some(last) = add(self, at).filter(|_| !rules::has_cycle(&self.plan)) else {
+        let Some(last) = add(self, at).filter(|_| self.allows_cycles || !rules::has_cycle(&self.plan)) else {
             self.plan.nodes.truncate(nodes);
             return None;
         };

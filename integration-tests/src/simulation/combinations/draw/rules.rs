@@ -208,7 +208,7 @@ fn ancestors(plan: &Plan, n: usize) -> impl Iterator<Item = usize> {
 }
 
 /// Returns whether a sub-topology reads its own output, directly or indirectly. Such a topology cannot be ordered.
-pub(super) fn has_cycle(plan: &Plan) -> bool {
+pub(in super::super) fn has_cycle(plan: &Plan) -> bool {
     let mut group: Vec<usize> = (0..plan.nodes.len()).collect();
     let mut topics = Vec::new();
     for (n, node) in plan.nodes.iter().enumerate() {

@@ -1,0 +1,115 @@
+//! In an ordered topology, a record sees its own update of a table: live, in a replay and in the test driver.
+use millstream::{
+    prelude::*,
+    replay::{MemoryInput, MemoryOutput, Replay},
+};
+
+const HOUR: i64 = 3_600_000;
+/// Midnight of a day in 2023.
+const START: i64 = 19_675 * 24 * HOUR;
+
+/// Key, value and milliseconds after `START` of a record of the topic `in`.
+type Row = (i64, i64, i64);
+
+fn ordered() -> StreamsBuilder {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered());
+    builder
+}
+
+fn driven(topology: &Topology, rows: &[Row]) -> TopologyTestDriver {
+    let driver = TopologyTestDriver::new(topology).unwrap();
+    for (key, value, ms) in rows {
+        driver.pipe_at("in", *key, *value, START + ms).unwrap();
+    }
+    driver
+}
+
+fn in_driver(topology: &Topology, rows: &[Row]) -> Vec<i64> {
+    driven(topology, rows)
+        .output("out", I64Serde, I64Serde)
+        .unwrap()
+        .read_values()
+        .unwrap()
+}
+
+fn replayed(topology: &Topology, rows: &[Row]) -> Vec<i64> {
+    let rows: Vec<Row> = rows.iter().map(|(key, value, ms)| (*key, *value, START + ms)).collect();
+    let out = MemoryOutput::<i64, i64>::new();
+    let replay = Replay::new(topology).partitions(1).input("in", MemoryInput::new(rows));
+    replay.output("out", out.clone()).run().unwrap();
+    out.take().into_iter().filter_map(|row| row.value).collect()
+}
+
+/// Runs on a backlog in one partition.
+async fn live(topology: Topology, rows: &[Row]) -> Vec<i64> {
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["in", "out"], 1).unwrap();
+    let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
+    for (key, value, ms) in rows {
+        writer.send_at(*key, *value, START + ms).unwrap();
+    }
+    writer.flush().unwrap();
+    let state = tempfile::tempdir().unwrap();
+    let app = KafkaStreams::builder("shop")
+        .state_dir(state.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    app.until_caught_up(seconds(120)).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+    cluster
+        .read("out", I64Serde, I64Serde)
+        .unwrap()
+        .into_iter()
+        .map(|(_, value)| value)
+        .collect()
+}
+
+/// Steps from one item to another.
+const STEPS: [Row; 3] = [(1, 2, 0), (3, 4, 1_000), (1, 2, 2_000)];
+
+/// Counts each step for both of its items, and looks up the count of the first.
+fn both_items() -> Topology {
+    let builder = ordered();
+    let steps = builder.stream::<i64, i64>("in");
+    let counts = steps
+        .flat_map(|from, to| [(*to, *from), (*from, *to)])
+        .group_by_key()
+        .count_with("counts");
+    steps
+        .repartition()
+        .left_join(&counts, |_, count| count.copied().unwrap_or(0))
+        .to("out");
+    builder.build().unwrap()
+}
+
+/// Looks up the count of the item's best neighbour.
+fn best_neighbour() -> Topology {
+    let builder = ordered();
+    let steps = builder.stream::<i64, i64>("in");
+    let pairs = steps.group_by(|from, to| from * 100 + to).count_with("pairs");
+    let best = pairs.top_n("best", 1, |pair, _| pair / 100, |count| *count);
+    steps
+        .repartition()
+        .left_join(&best, |_, best| best.map_or(0, |best| best[0].1))
+        .to("out");
+    builder.build().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_sees_its_own_update_live_and_in_a_replay() {
+    for topology in [both_items, best_neighbour] {
+        assert_eq!(replayed(&topology(), &STEPS), [1, 1, 2]);
+        assert_eq!(live(topology(), &STEPS).await, [1, 1, 2]);
+    }
+}
+
+#[test]
+fn the_driver_sees_every_update_of_a_flat_map() {
+    assert_eq!(in_driver(&both_items(), &STEPS), [1, 1, 2]);
+}
+
+#[test]
+fn the_driver_sees_the_update_of_a_ranking() {
+    assert_eq!(in_driver(&best_neighbour(), &STEPS), [1, 1, 2]);
+}
