@@ -113,3 +113,17 @@ fn the_driver_sees_every_update_of_a_flat_map() {
 fn the_driver_sees_the_update_of_a_ranking() {
     assert_eq!(in_driver(&best_neighbour(), &STEPS), [1, 1, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_merges_with_its_own_repartitioned_records() {
+    let builder = ordered();
+    let steps = builder.stream::<i64, i64>("in");
+    steps.merge(&steps.map_values(|to| to * 10).repartition()).to("out");
+    let topology = builder.build().unwrap();
+    assert_eq!(in_driver(&topology, &STEPS), [2, 20, 4, 40, 2, 20]);
+    assert_eq!(replayed(&topology, &STEPS), [2, 20, 4, 40, 2, 20]);
+    // Live, an input cannot wait for the records that derive from it.
+    let mut values = live(topology, &STEPS).await;
+    values.sort_unstable();
+    assert_eq!(values, [2, 2, 4, 20, 20, 40]);
+}

@@ -109,6 +109,21 @@ pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>)
     }
 }
 
+/// Like [`derive`], also for sub-topologies that read their own output, whose input counts depend on each other. `known`
+/// must have all source topics.
+pub(crate) fn derive_with_cycles(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
+    loop {
+        derive(topology, known);
+        let candidates = topology.subtopologies.iter().filter_map(|s| {
+            let sink = s.repartition_sink_topics.iter().find(|n| !known.contains_key(*n))?;
+            Some((*inputs(s).filter_map(|n| known.get(n)).max()?, sink))
+        });
+        // No count that is still unknown can exceed the largest candidate, so that one is final.
+        let Some((count, sink)) = candidates.max() else { return };
+        known.insert(sink.clone(), count);
+    }
+}
+
 /// Derives the counts of the topics written by sub-topologies whose input counts are all known. If several of these
 /// topics are co-partitioned, they all use the largest of their counts.
 fn derive_from_writers(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
