@@ -103,7 +103,13 @@ impl<'scope> Rounds<'scope> {
 
     pub(super) fn run(mut self, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
         let limit = loop {
-            let round = Arc::new(self.read_round()?);
+            let (round, last_row) = self.read_round()?;
+            if let Some(limit) = last_row.filter(|_| self.plan.has_cycle) {
+                // The results of a row must return before time advances to the next row, or they could be late.
+                let (times, finished) = (round.times.clone(), 0);
+                self.process(&Arc::new(Round { limit, times, finished }))?;
+            }
+            let round = Arc::new(round);
             self.process(&round)?;
             if self.next_row().is_none() {
                 break round.limit;
@@ -149,10 +155,10 @@ impl<'scope> Rounds<'scope> {
     }
 
     /// Reads the rows of the next round. Rows for global stores are applied immediately, but only at the start of a
-    /// round. Such a row with a later time ends the round.
-    fn read_round(&mut self) -> Result<Round> {
+    /// round. Such a row with a later time ends the round. Also returns the stamp of the round's last row.
+    fn read_round(&mut self) -> Result<(Round, Option<u128>)> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
-        let mut keys = RoundKeys::default();
+        let (mut keys, mut last_row) = (RoundKeys::default(), None);
         let limit = loop {
             let Some((stamp, index, is_global)) = self.next_row() else {
                 break stamp_after(times.last().copied().unwrap_or(-1));
@@ -173,7 +179,7 @@ impl<'scope> Rounds<'scope> {
                         .rows
                         .buffer(reader.topic, Some(row.partition()), &self.resources.spool)?;
                     buffer.extend_from_slice(row.bytes());
-                    (rows, bytes) = (rows + 1, bytes + row.bytes().len());
+                    (rows, bytes, last_row) = (rows + 1, bytes + row.bytes().len(), Some(stamp));
                 }
                 (None, _) => {}
             }
@@ -182,11 +188,8 @@ impl<'scope> Rounds<'scope> {
         self.size = RoundSize { rows, bytes };
         let batches = self.rows.take();
         self.deliver(batches)?;
-        Ok(Round {
-            limit,
-            times,
-            finished: 0,
-        })
+        let finished = 0;
+        Ok((Round { limit, times, finished }, last_row))
     }
 
     fn process(&mut self, round: &Arc<Round>) -> std::result::Result<(), Failure> {
