@@ -75,17 +75,19 @@ impl Build {
         Ok(())
     }
 
-    /// Keeps only the test programs in which the arguments `filter` select a test. Returns whether any is left.
-    pub(crate) fn retain_matching(&mut self, filter: &[&str]) -> Result<bool> {
+    /// Keeps only the test programs in which the arguments `filter` select a test. Returns the names of those tests.
+    pub(crate) fn retain_matching(&mut self, filter: &[&str]) -> Result<Vec<String>> {
+        let mut names = Vec::new();
         for program in std::mem::take(&mut self.programs)
             .into_iter()
             .filter(|program| program.is_test)
         {
-            if run::capture_output(self.command(&program).arg("--list").args(filter))?.contains(": test") {
-                self.programs.push(program);
-            }
+            let list = run::capture_output(self.command(&program).arg("--list").args(filter))?;
+            let own = Vec::from_iter(list.lines().filter_map(|line| line.strip_suffix(": test")));
+            self.programs.extend((!own.is_empty()).then_some(program));
+            names.extend(own.into_iter().map(str::to_owned));
         }
-        Ok(!self.programs.is_empty())
+        Ok(names)
     }
 
     /// Fails if a file has tests but was not compiled into any test program, for example because a `mod` line is

@@ -119,11 +119,11 @@ impl Selection {
         if !filter.iter().any(|text| text.contains(EXTENDED)) {
             filter.extend(["--skip", EXTENDED]);
         }
-        if !build.retain_matching(&filter)? && !self.filter.is_empty() {
+        let names = build.retain_matching(&filter)?;
+        if let Some(text) = (self.filter.iter()).find(|text| !names.iter().any(|name| name.contains(*text))) {
             return Err(format!(
-                "no test of {} matches `{}`; add its crate with --package, or `{EXTENDED}` for an extended test",
-                packages.join(", "),
-                self.filter.join("` or `")
+                "no test of {} matches `{text}`; add its crate with --package, or `{EXTENDED}` for an extended test",
+                packages.join(", ")
             ));
         }
         let has_library = |package: &Package| {
