@@ -15,9 +15,9 @@ use crate::{
     queries::{Local, Queries},
     runtime::{
         Stall, State,
-        connect::{CatchUp, Connectors},
-        spawn::{ThreadControls, blocking},
-        state_machine::StateMachine,
+        connect::CatchUp,
+        instance::spawn::{ThreadControls, blocking},
+        shared::{connectors::Connectors, state_machine::StateMachine},
     },
 };
 

@@ -11,7 +11,7 @@ use super::POLL_INTERVAL;
 use crate::{
     cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
     error::Result,
-    runtime::wake::{Park, ThreadWaker},
+    runtime::io::wake::{Park, ThreadWaker},
     task::order::is_marker,
 };
 

@@ -16,10 +16,9 @@ use crate::{
     dsl::{prelude::OffsetReset, topology::Topology},
     error::Result,
     runtime::{
-        identity::TopicIds,
-        patterns::Patterns,
-        topology::repartition_topics,
-        wake::{Park, ThreadWaker},
+        io::wake::{Park, ThreadWaker},
+        restore::identity::TopicIds,
+        shared::{patterns::Patterns, topology::repartition_topics},
     },
     task::{
         KnownCounts, Lineage, LogId, Pending, held_records, next_due_time,

@@ -14,7 +14,7 @@ use crate::{
         serde::{SerdeContext, SharedSerde},
     },
     error::Result,
-    runtime::wake::{Park, ThreadWaker},
+    runtime::io::wake::{Park, ThreadWaker},
 };
 
 /// The maximum number of records per fetch and partition.

@@ -12,7 +12,7 @@ use crate::{
         serde::{Serde, SerdeContext, SharedSerde},
     },
     error::{Error, ErrorKind, Result},
-    runtime::wake::{Park, ThreadWaker},
+    runtime::io::wake::{Park, ThreadWaker},
     task::{Sticky, partition_of},
 };
 

@@ -39,7 +39,7 @@ use crate::{
     dsl::{store::Queryable, topology::Topology},
     error::{Error, ErrorKind, Result},
     hosting::{owners::PartitionOwners, views::Views},
-    runtime::{assembly::Blueprint, state_machine::StateMachine},
+    runtime::shared::{blueprint::Blueprint, state_machine::StateMachine},
     state::StoreKind,
 };
 

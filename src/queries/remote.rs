@@ -18,7 +18,7 @@ use crate::{
         window::{Window, Windowed},
     },
     error::Result,
-    runtime::spawn::blocking,
+    runtime::instance::spawn::blocking,
 };
 
 /// The default query timeout, which exceeds the time that a task needs to move after a clean shutdown.

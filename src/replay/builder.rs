@@ -23,10 +23,9 @@ use super::{
 use crate::{
     application_scope,
     clock::Clock,
-    dsl::engine::repeats::Repeats,
-    dsl::engine::{DropReason, Handlers, Topology, calls::CallRuntime},
+    dsl::engine::{DropReason, Handlers, Topology, calls::CallRuntime, repeats::Repeats},
     error::{Error, ErrorKind, Result},
-    runtime::calls::on_current_runtime,
+    runtime::instance::calls::on_current_runtime,
     state::StateEngine,
 };
 

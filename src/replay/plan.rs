@@ -15,7 +15,7 @@ use crate::{
     cluster::{TaskId, layout},
     dsl::engine::{SourceIndex, Subtopology, TopicRef, Topology},
     error::{Error, ErrorKind, Result},
-    runtime::{patterns::Patterns, topology::describe},
+    runtime::shared::{patterns::Patterns, topology::describe},
 };
 
 /// The sort key of a row (its stamp) has 16 bits for the partition number.

@@ -25,7 +25,7 @@ use crate::{
         serde::{SerdeContext, SerdeError},
     },
     error::{Error, ErrorKind, Result},
-    runtime::patterns::Patterns,
+    runtime::shared::patterns::Patterns,
     state::{NoChangelog, StateEngine, TaskState},
     task::{
         Sticky,

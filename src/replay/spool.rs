@@ -12,7 +12,7 @@ use std::{
 use super::packed::{CHUNK_BYTES, RawRow};
 use crate::{
     error::{Error, ErrorKind, Result},
-    runtime::spill::temporary_file,
+    runtime::io::spill::temporary_file,
 };
 
 /// A memory budget and a temporary file that several runs share. Clones refer to the same budget and file.

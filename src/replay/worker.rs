@@ -11,7 +11,7 @@ use crate::{
     cluster::TopicPartition,
     dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
     error::{Error, Result},
-    runtime::{spill::Spill, stream::task_build_error},
+    runtime::{io::spill::Spill, stream::task_build_error},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
     task::{
         order::{

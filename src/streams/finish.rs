@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::KafkaStreams;
 use crate::{
     error::{Error, ErrorKind, Result},
-    runtime::spawn::{ThreadControls, blocking},
+    runtime::instance::spawn::{ThreadControls, blocking},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -25,8 +25,8 @@ use crate::{
         spool::Spool,
     },
     runtime::{
-        history::{Histories, Records, WarmStart},
-        sources::SourceRecord,
+        io::writer::SourceRecord,
+        startup::history::{Histories, Records, WarmStart},
     },
 };
 

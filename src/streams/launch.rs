@@ -20,14 +20,10 @@ use crate::{
     handle::{Running, StreamsHandle},
     queries::Queries,
     runtime::{
-        assembly::Blueprint,
-        coarse_clock::TickingClock,
         connect::ConnectorSetup,
-        spawn::{Instance, blocking, is_any_instance_closing},
-        startup::Startup,
-        state_dir,
-        state_machine::StateMachine,
-        steps::Steps,
+        instance::spawn::{Instance, blocking, is_any_instance_closing},
+        shared::{blueprint::Blueprint, coarse_clock::TickingClock, state_machine::StateMachine},
+        startup::{Startup, state_dir, steps::Steps},
     },
     state::StateEngine,
 };
@@ -70,7 +66,7 @@ impl KafkaStreamsBuilder {
         for warning in topology.warnings().iter() {
             tracing::warn!("{warning}");
         }
-        let calls = crate::runtime::calls::current_executor();
+        let calls = crate::runtime::instance::calls::current_executor();
         blocking(move || application_scope::within(id, || self.launch_blocking(cluster, topology, calls, &cancelled)))
             .await
     }

@@ -18,12 +18,17 @@ use crate::{
     handle::StreamsHandle,
     metrics::{MetricsHandle, MetricsSnapshot, counters::Metrics},
     queries::Local,
-    runtime::{Stall, State, assembly::ErrorHandler, spawn::Instance, state_dir, state_machine::StateMachine},
+    runtime::{
+        Stall, State,
+        instance::spawn::Instance,
+        shared::{blueprint::ErrorHandler, state_machine::StateMachine},
+        startup::state_dir,
+    },
 };
 
 #[cfg(feature = "http")]
 use crate::queries::Remote;
-pub use crate::runtime::stream::UncaughtAction;
+pub use crate::runtime::shared::stop_flags::UncaughtAction;
 
 /// Options for closing an instance.
 #[derive(Clone, Copy, Debug)]

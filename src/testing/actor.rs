@@ -14,12 +14,11 @@ use crate::{
     cluster::Waker,
     runtime::{
         Next,
-        assembly::StreamRunner,
         connect::ConnectorRunner,
         control::{Control, GroupLeader},
-        globals::GlobalRunner,
-        updater::StateUpdater,
-        wake::Park,
+        instance::assembly::StreamRunner,
+        io::wake::Park,
+        restore::{globals::GlobalRunner, updater::StateUpdater},
     },
 };
 

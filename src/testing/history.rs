@@ -12,8 +12,8 @@ use crate::{
     dsl::engine::Topology,
     error::Result,
     runtime::{
-        history::{History, Records, WarmStart},
-        sources::SourceRecord,
+        io::writer::SourceRecord,
+        startup::history::{History, Records, WarmStart},
     },
     task::partition_of,
 };

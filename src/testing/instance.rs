@@ -13,8 +13,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::TaskId,
-    cluster::{Cluster, memory::MemoryCluster},
+    cluster::{Cluster, TaskId, memory::MemoryCluster},
     dsl::engine::Topology,
     error::{Error, Result},
     hosting::views::Role,
@@ -22,11 +21,11 @@ use crate::{
     queries::Queries,
     runtime::{
         State,
-        assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner, stream_threads},
         connect::{ConnectorRunner, ConnectorSetup},
-        globals::GlobalRunner,
-        startup::Startup,
-        steps::Steps,
+        instance::assembly::{Assembly, ServiceWakers, StreamRunner, stream_threads},
+        restore::globals::GlobalRunner,
+        shared::blueprint::Blueprint,
+        startup::{Startup, steps::Steps},
     },
     state::{DiskCopy, MemoryDisk, StateEngine},
 };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::world::{SharedWorld, lock};
-use crate::runtime::coarse_clock::CoarseClock;
+use crate::runtime::shared::coarse_clock::CoarseClock;
 
 /// The clock of an instance's stream threads. It is read after each record, and then advances by the record's cost.
 pub(super) struct SlowFunctions {

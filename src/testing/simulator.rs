@@ -15,7 +15,7 @@ use crate::{
         engine::Topology,
         serde::{IntoSerde, Serde},
     },
-    runtime::{assembly::ErrorHandler, stream::UncaughtAction},
+    runtime::shared::{blueprint::ErrorHandler, stop_flags::UncaughtAction},
 };
 
 /// Runs several instances of an application in this thread, with a simulated cluster, simulated time and injected

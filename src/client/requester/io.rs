@@ -17,7 +17,7 @@ use crate::{
     },
     dsl::operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
     error::{Error, ErrorKind, Result},
-    runtime::wake::Park,
+    runtime::io::wake::Park,
 };
 
 /// If a partition acknowledges nothing for this long, its further requests are not passed to the producer. They can

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::{RequestError, metadata::PartitionCount};
 use crate::{
     cluster::{Headers, RecordPrint, Waker},
-    runtime::wake::ThreadWaker,
+    runtime::io::wake::ThreadWaker,
 };
 
 /// A serialized request or reply that can move between threads.

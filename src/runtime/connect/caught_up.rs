@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    Connectors,
     position::Position,
     sink_offset::{SinkOffset, topic_id},
 };
@@ -13,9 +12,12 @@ use crate::{
     error::Result,
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{AttemptResult, Failure},
-        sources::{PositionReader, pending},
-        wake::{Park, ThreadWaker},
+        io::{
+            positions::PositionReader,
+            retry::{AttemptResult, Failure, pending},
+            wake::{Park, ThreadWaker},
+        },
+        shared::connectors::Connectors,
     },
 };
 

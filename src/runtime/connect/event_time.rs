@@ -6,14 +6,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{SourcePlan, position::Position, runner::Context};
+use super::{position::Position, runner::Context};
 use crate::{
     cluster::{Fetched, StartOffset, TopicPartition},
     connect::status::{Role, SlowestSplit, StatusKey},
     dsl::topology::HistoryPlan,
     error::Result,
     log_throttle,
-    runtime::deployment::{AttemptResult, Failure, retry_if_missing},
+    runtime::{
+        io::retry::{AttemptResult, Failure, retry_if_missing},
+        shared::connectors::SourcePlan,
+    },
 };
 
 const BATCH_RECORDS: usize = 1_000;

@@ -6,7 +6,7 @@ use crate::{
     cluster::{self, Admin, ErrorClass},
     connect::{Message, SourceOptions},
     log_throttle,
-    runtime::{REQUEST_TIMEOUT, sources::SourceRecord},
+    runtime::{REQUEST_TIMEOUT, io::writer::SourceRecord},
 };
 
 /// How far in the past and in the future a record's timestamp may be, according to the topic's configuration.

@@ -10,9 +10,9 @@ use crate::{
     cluster::{ErrorClass, Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle},
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::{
-        deployment::{AttemptResult, Failure},
-        sources::{SourceRecord, pending, resolve},
+    runtime::io::{
+        retry::{AttemptResult, Failure, pending},
+        writer::{SourceRecord, resolve},
     },
     task::partition_of,
 };

@@ -2,7 +2,7 @@
 
 use crate::{
     error::{Error, ErrorKind},
-    runtime::deployment::{AttemptResult, Failure},
+    runtime::io::retry::{AttemptResult, Failure},
 };
 
 const VERSION: u8 = 1;

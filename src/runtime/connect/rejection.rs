@@ -1,7 +1,6 @@
 //! Handles a record that a sink's external system rejects: calls the production handler and writes a dead letter.
 
 use super::{
-    Endpoint,
     outbox::{Outbox, Route, Target},
     runner::{Context, StepArgs},
 };
@@ -11,8 +10,11 @@ use crate::{
     dsl::engine::{ErrorContext, ProcessError, ProcessErrorKind, Response},
     error::{Error, ErrorKind},
     runtime::{
-        deployment::{AttemptResult, Failure},
-        sources::{SourceRecord, pending},
+        io::{
+            retry::{AttemptResult, Failure, pending},
+            writer::SourceRecord,
+        },
+        shared::connectors::Endpoint,
     },
     task::task_name,
 };

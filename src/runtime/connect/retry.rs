@@ -9,7 +9,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     log_throttle,
-    runtime::deployment::Failure,
+    runtime::io::retry::Failure,
 };
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);

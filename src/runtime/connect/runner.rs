@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Endpoint, SinkPlan, SourcePlan, event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker};
+use super::{event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker};
 use crate::{
     clock::Now,
     cluster::{
@@ -20,7 +20,15 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::{Next, REQUEST_TIMEOUT, State, assembly::Blueprint, stream::UncaughtAction, topology::find_subtopology},
+    runtime::{
+        Next, REQUEST_TIMEOUT, State,
+        shared::{
+            blueprint::Blueprint,
+            connectors::{Endpoint, SinkPlan, SourcePlan},
+            stop_flags::UncaughtAction,
+            topology::find_subtopology,
+        },
+    },
 };
 
 const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);

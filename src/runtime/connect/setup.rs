@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
-    Connectors, Endpoint, SinkPlan, SourcePlan,
     adapter::{AdapterTask, Outcome},
     retry::adapter_error,
 };
@@ -17,10 +16,15 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{AttemptResult, Failure},
-        sources::create_positions_topic,
-        topology::repartition_topics,
-        wake::ThreadWaker,
+        io::{
+            positions::create_positions_topic,
+            retry::{AttemptResult, Failure},
+            wake::ThreadWaker,
+        },
+        shared::{
+            connectors::{Connectors, Endpoint, SinkPlan, SourcePlan},
+            topology::repartition_topics,
+        },
     },
 };
 

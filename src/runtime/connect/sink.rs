@@ -7,7 +7,6 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    SinkPlan,
     adapter::{self, AdapterTask, FromWriter},
     rejection::Rejection,
     retry::{Retry, adapter_failure, report},
@@ -24,13 +23,13 @@ use crate::{
         SinkPartition, SinkRecord,
         status::{Role, StatusEntry, StatusKey},
     },
-    dsl::engine::RawRecord,
-    dsl::engine::mutants::is_injected,
+    dsl::engine::{RawRecord, mutants::is_injected},
     error::{ErrorKind, Result},
     failpoint::fail_point,
     runtime::{
         Next, REQUEST_TIMEOUT,
-        deployment::{AttemptResult, Failure, retry_if_missing},
+        io::retry::{AttemptResult, Failure, retry_if_missing},
+        shared::connectors::SinkPlan,
     },
 };
 

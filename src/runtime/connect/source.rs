@@ -11,7 +11,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    SourcePlan,
     adapter::{self, AdapterTask, FromReader, ToReader},
     ids::{BatchIds, StoredIds, key_prefix},
     lag::LagLimit,
@@ -33,8 +32,12 @@ use crate::{
     failpoint::fail_point,
     runtime::{
         Next,
-        deployment::{AttemptResult, Failure},
-        sources::{PositionReader, SourceWriter},
+        io::{
+            positions::PositionReader,
+            retry::{AttemptResult, Failure},
+            writer::SourceWriter,
+        },
+        shared::connectors::SourcePlan,
     },
 };
 

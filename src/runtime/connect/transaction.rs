@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, VecDeque};
 use rustc_hash::FxHashSet;
 
 use super::{
-    SourcePlan,
     ids::{BatchIds, ExpiredBatchCounts, StoredIds, digest},
     messages::{TimeLimits, convert},
     outbox::{Outbox, Route, Target},
@@ -19,8 +18,11 @@ use crate::{
     error::{Error, ErrorKind},
     failpoint::fail_point,
     runtime::{
-        deployment::{AttemptResult, Failure},
-        sources::{SourceRecord, SourceWriter},
+        io::{
+            retry::{AttemptResult, Failure},
+            writer::{SourceRecord, SourceWriter},
+        },
+        shared::connectors::SourcePlan,
     },
 };
 

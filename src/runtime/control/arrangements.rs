@@ -78,7 +78,7 @@ mod tests {
         cluster::{Cluster, GroupRequest, HeartbeatRequest, NoopWaker, TaskLists, memory::MemoryCluster},
         config::StreamsConfig,
         dsl::prelude::*,
-        runtime::topology::describe,
+        runtime::shared::topology::describe,
     };
 
     fn orders(build: impl FnOnce(&StreamsBuilder)) -> Vec<Vec<Vec<i16>>> {

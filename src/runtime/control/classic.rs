@@ -36,10 +36,11 @@ use crate::{
     },
     runtime::{
         Next,
-        assembly::Blueprint,
-        link::{ThreadLink, ToControl, ToThread},
-        positions::Positions,
-        source_tables::is_restored,
+        restore::{positions::Positions, source_tables::is_restored},
+        shared::{
+            blueprint::Blueprint,
+            link::{ThreadLink, ToControl, ToThread},
+        },
     },
 };
 

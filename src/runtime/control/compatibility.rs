@@ -20,7 +20,7 @@ use crate::{
     },
     dsl::engine::{TopicRef, Topology},
     error::{Error, ErrorKind},
-    runtime::patterns::Patterns,
+    runtime::shared::patterns::Patterns,
     task::task_name,
 };
 

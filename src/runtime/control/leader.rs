@@ -27,7 +27,7 @@ use crate::{
         layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
     },
     error::Error,
-    runtime::{Next, REQUEST_TIMEOUT, assembly::Blueprint, source_tables::source_changelogs},
+    runtime::{Next, REQUEST_TIMEOUT, restore::source_tables::source_changelogs, shared::blueprint::Blueprint},
 };
 
 /// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and an

@@ -6,6 +6,7 @@
 mod arrangements;
 mod classic;
 mod compatibility;
+mod join_errors;
 mod leader;
 mod status;
 mod streams;

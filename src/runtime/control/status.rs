@@ -7,7 +7,7 @@ use crate::{
     error::{Error, ErrorKind},
     log_throttle,
     membership::{GroupStatus, StatusCode},
-    runtime::state_machine::StateMachine,
+    runtime::shared::state_machine::StateMachine,
 };
 
 /// How long the group may report incorrect partitioning before that is an error.

@@ -7,6 +7,7 @@ use std::sync::{
 
 use super::{
     arrangements::arrangements,
+    join_errors::{is_other_topology, join_error},
     millis,
     status::{CoordinatorOutage, StatusMonitor},
     takeover::Takeover,
@@ -23,11 +24,12 @@ use crate::{
     membership::{Action, Membership},
     runtime::{
         Next,
-        assembly::Blueprint,
-        deployment::{is_other_topology, join_error},
-        link::{ThreadLink, ToControl, ToThread},
-        source_tables::warn_of_missing_standbys,
-        topology::describe,
+        restore::source_tables::warn_of_missing_standbys,
+        shared::{
+            blueprint::Blueprint,
+            link::{ThreadLink, ToControl, ToThread},
+            topology::describe,
+        },
     },
 };
 

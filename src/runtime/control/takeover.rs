@@ -10,7 +10,7 @@ use crate::{
     cluster::{self, ErrorClass, GroupAdmin, GroupClient, GroupKind, GroupRequest, HeartbeatRequest},
     config::StreamsConfig,
     error::{Error, ErrorKind, Result},
-    runtime::{assembly::Blueprint, state_machine::StateMachine, stream::StopFlags},
+    runtime::shared::{blueprint::Blueprint, state_machine::StateMachine, stop_flags::StopFlags},
 };
 
 /// The timeout is short, because the request blocks the control thread's heartbeats.

@@ -7,7 +7,7 @@ use crate::{
     cluster::{Admin, ClusterError, ErrorClass},
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
-    runtime::topology::external_names,
+    runtime::shared::topology::external_names,
 };
 
 /// Checks that the brokers respond, the source topics exist, and joined topics are co-partitioned.

@@ -1,9 +1,14 @@
 //! Everything that an instance does before its threads start. An application and the simulator both run it in
-//! [steps](super::steps).
+//! [steps](super::startup::steps).
 
 mod check;
+pub(crate) mod deployment;
+pub(crate) mod history;
 mod output_topics;
 mod protocol;
+pub(crate) mod state_dir;
+pub(crate) mod state_move;
+pub(crate) mod steps;
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,19 +16,23 @@ use check::StartupCheck;
 use protocol::ProtocolChoice;
 
 use super::{
-    assembly::{Blueprint, ErrorHandler, stream_threads},
-    coarse_clock::CoarseClock,
     connect::ConnectorSetup,
     control::takeover::{find_members_by_name, remove_member},
-    deployment::{ClusterAdmin, Deployment},
-    history::WarmStart,
-    patterns::Patterns,
-    source_counts::SourceCounts,
-    state_dir,
-    state_machine::StateMachine,
-    state_move::{self, Mode, Reader},
-    steps::Timer,
-    wake::ThreadWaker,
+    instance::assembly::stream_threads,
+    io::{cluster_admin::ClusterAdmin, wake::ThreadWaker},
+    shared::{
+        blueprint::{Blueprint, ErrorHandler},
+        coarse_clock::CoarseClock,
+        patterns::Patterns,
+        source_counts::SourceCounts,
+        state_machine::StateMachine,
+    },
+    startup::{
+        deployment::Deployment,
+        history::WarmStart,
+        state_move::{Mode, Reader},
+        steps::Timer,
+    },
 };
 use crate::{
     cluster::{Admin, Cluster},

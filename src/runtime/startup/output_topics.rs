@@ -3,9 +3,7 @@
 //! Producers do not request automatic topic creation, because it would recreate a deleted changelog without compaction.
 use std::time::Duration;
 
-use crate::cluster::Admin;
-use crate::dsl::engine::Topology;
-use crate::runtime::topology::external_names;
+use crate::{cluster::Admin, dsl::engine::Topology, runtime::shared::topology::external_names};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use super::steps::Timer;
 use crate::{
     cluster::{self, Cluster, ErrorClass, GroupKind, codes::UNSUPPORTED_VERSION},
     config::{GroupProtocol, StreamsConfig},
     error::Result,
-    runtime::steps::Timer,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,7 +2,6 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use super::stop_flags::StopFlags;
 use crate::{
     cluster::Waker,
     config::StreamsConfig,
@@ -10,8 +9,11 @@ use crate::{
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{
-        assembly::ErrorHandler, coarse_clock::CoarseClock, connect::Connectors, link::MemberLink,
-        source_counts::SourceCounts, state_machine::StateMachine, updater::UpdaterHandle,
+        restore::updater::UpdaterHandle,
+        shared::{
+            blueprint::ErrorHandler, coarse_clock::CoarseClock, connectors::Connectors, link::MemberLink,
+            source_counts::SourceCounts, state_machine::StateMachine, stop_flags::StopFlags,
+        },
     },
     state::{GlobalReader, StateEngine},
     task::Output,

@@ -8,7 +8,6 @@ mod context;
 mod executor;
 mod offsets;
 mod shutdown;
-mod stop_flags;
 mod tasks;
 
 use std::{collections::VecDeque, rc::Rc, time::Duration};
@@ -18,15 +17,16 @@ pub(crate) use context::ThreadContext;
 use context::ThreadHandles;
 use executor::{Interleaving, LONGEST_ROUND, RoundOutcome, TaskExecutor};
 use shutdown::Shutdown;
-pub(crate) use stop_flags::StopFlags;
-pub use stop_flags::UncaughtAction;
 pub(crate) use tasks::task_build_error;
 use tasks::{RequiredCommit, TaskManager};
 
 use super::{
     Next,
-    link::{MemberLink, ToThread},
-    state_machine::ThreadState,
+    shared::{
+        link::{MemberLink, ToThread},
+        state_machine::ThreadState,
+        stop_flags::UncaughtAction,
+    },
 };
 use crate::{
     clock::Now,

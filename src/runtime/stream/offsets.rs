@@ -5,7 +5,7 @@ use rustc_hash::FxHashMap;
 use crate::{
     cluster::{ClusterError, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step},
     commit::CommitIo,
-    runtime::link::MemberShared,
+    runtime::shared::link::MemberShared,
     task::Output,
 };
 

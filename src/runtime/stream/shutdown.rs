@@ -4,7 +4,6 @@ use std::{collections::VecDeque, rc::Rc, time::Duration};
 
 use super::{
     context::{ThreadContext, ThreadHandles},
-    stop_flags::UncaughtAction,
     tasks::TaskManager,
 };
 use crate::{
@@ -15,8 +14,11 @@ use crate::{
     metrics::counters::add,
     runtime::{
         Next,
-        link::{MemberLink, ToThread},
-        state_machine::ThreadState,
+        shared::{
+            link::{MemberLink, ToThread},
+            state_machine::ThreadState,
+            stop_flags::UncaughtAction,
+        },
     },
     task::Output,
 };

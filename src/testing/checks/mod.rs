@@ -24,7 +24,7 @@ use crate::{
         memory::MemoryCluster,
     },
     dsl::engine::TopicRef,
-    runtime::topology::repartition_topics,
+    runtime::shared::topology::repartition_topics,
     task::{
         held_records, next_due_time,
         order::{is_marker, processed_below, time_seen},

@@ -23,7 +23,7 @@ use crate::{
             transport::{Connection, Delivery, Message, Network},
         },
     },
-    runtime::{
+    runtime::startup::{
         state_move::{Reader, growth},
         steps::Steps,
     },

@@ -20,7 +20,7 @@ use crate::{
     failpoint::fail_point,
     metrics::{counters::add, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
-    runtime::{Next, hash, link::MemberLink},
+    runtime::{Next, hash, shared::link::MemberLink},
     task::Output,
 };
 

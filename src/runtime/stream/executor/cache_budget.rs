@@ -12,8 +12,7 @@ use crate::{
     config::StreamsConfig,
     dsl::engine::{TableCache, TaskGraph},
     error::Result,
-    runtime::coarse_clock::CoarseClock,
-    runtime::stream::context::BATCH_RECORDS,
+    runtime::{shared::coarse_clock::CoarseClock, stream::context::BATCH_RECORDS},
     task::Task,
 };
 

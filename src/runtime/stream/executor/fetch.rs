@@ -12,9 +12,9 @@ use crate::{
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
-        identity::has_state,
+        restore::identity::has_state,
+        shared::topology::find_subtopology,
         stream::context::{BACKOFF, ThreadContext},
-        topology::find_subtopology,
     },
     task::{LogId, Resume, Task},
 };

@@ -23,11 +23,13 @@ use crate::{
     dsl::{engine::TopicRef, topology::InterleavingPlan},
     error::Result,
     log_throttle,
-    runtime::stream::{
-        context::{BACKOFF, BATCH_RECORDS, ThreadContext},
-        tasks::{Runnable, TaskManager},
+    runtime::{
+        shared::topology::find_subtopology,
+        stream::{
+            context::{BACKOFF, BATCH_RECORDS, ThreadContext},
+            tasks::{Runnable, TaskManager},
+        },
     },
-    runtime::topology::find_subtopology,
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
 };
 

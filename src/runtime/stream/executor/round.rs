@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::{
     clock::Now,
     runtime::{
-        coarse_clock::CoarseClock,
-        stream::{context::BATCH_RECORDS, stop_flags::StopFlags},
+        shared::{coarse_clock::CoarseClock, stop_flags::StopFlags},
+        stream::context::BATCH_RECORDS,
     },
 };
 

@@ -14,8 +14,7 @@ use crate::{
     cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TaskId, TopicPartition},
     error::{Error, ErrorKind, Result},
     restore::Replay,
-    runtime::source_tables::SourceTable,
-    runtime::stream::context::BATCH_RECORDS,
+    runtime::{restore::source_tables::SourceTable, stream::context::BATCH_RECORDS},
     state::{ChangeLogger, Headers, Rows, StateError},
     task::{TableMarker, Task, TaskCollector},
 };

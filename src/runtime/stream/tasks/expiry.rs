@@ -17,8 +17,10 @@ use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TopicPartition},
-    runtime::identity::has_state,
-    runtime::stream::context::{BACKOFF, ThreadContext},
+    runtime::{
+        restore::identity::has_state,
+        stream::context::{BACKOFF, ThreadContext},
+    },
     task::{Lineage, LogId, LogPosition, Task},
 };
 

@@ -11,11 +11,12 @@ use super::{TaskManager, opening::task_build_error, slot::Slot};
 use crate::{
     cluster::{OffsetToCommit, TaskId},
     config::TopologyChanges,
-    dsl::engine::repeats,
-    dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
+    dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology, repeats},
     error::{Error, ErrorKind, Result},
-    runtime::deployment::backfill_error,
-    runtime::stream::context::{BATCH_RECORDS, ThreadContext},
+    runtime::{
+        shared::preparations::backfill_error,
+        stream::context::{BATCH_RECORDS, ThreadContext},
+    },
     task::{CommittedMetadata, Task},
 };
 

@@ -34,10 +34,9 @@ use crate::{
     failpoint::fail_point,
     metrics::thread::MetricsRecorder,
     runtime::{
-        link::MemberLink,
-        spill::Spill,
-        topology::find_subtopology,
-        updater::{Command, Opened},
+        io::spill::Spill,
+        restore::updater::{Command, Opened},
+        shared::{link::MemberLink, topology::find_subtopology},
     },
     state::row_cache_bytes,
     task::{Output, Task, task_name},

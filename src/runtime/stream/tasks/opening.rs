@@ -14,10 +14,12 @@ use crate::{
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
     runtime::{
-        history::history_partitions,
-        source_tables::in_source,
+        restore::{
+            history::history_partitions,
+            source_tables::in_source,
+            updater::{Command, OpenRequest, Opened, OpenedTask},
+        },
         stream::context::{BACKOFF, ThreadContext},
-        updater::{Command, OpenRequest, Opened, OpenedTask},
     },
     state::{StoreIndex, TaskOptions, TaskState},
     task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},

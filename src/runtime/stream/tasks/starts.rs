@@ -11,8 +11,10 @@ use crate::{
     clock::Now,
     cluster::{GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId},
     commit::Outcome,
-    runtime::stream::context::BACKOFF,
-    runtime::updater::{Command, Opened, OpenedTask},
+    runtime::{
+        restore::updater::{Command, Opened, OpenedTask},
+        stream::context::BACKOFF,
+    },
     task::task_name,
 };
 

@@ -8,12 +8,10 @@ use super::TaskManager;
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
-    dsl::engine::repeats,
-    dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef},
+    dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef, repeats},
     error::{Error, ErrorKind, Result},
     restore::{Mover, MovingStore},
-    runtime::stream::context::BACKOFF,
-    runtime::updater::OpenedTask,
+    runtime::{restore::updater::OpenedTask, stream::context::BACKOFF},
     state::StoreIndex,
     task::{CommittedInput, MovePhase, Task, task_name},
 };

@@ -1,0 +1,79 @@
+//! Classifies the failures of polled operations by whether and when to try again.
+
+use std::time::Duration;
+
+use crate::{
+    cluster::{
+        ClusterError, ErrorClass,
+        codes::{CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED},
+    },
+    error::{Error, ErrorKind},
+};
+
+pub(in crate::runtime) const BACKOFF: Duration = Duration::from_millis(200);
+/// The interval at which clients are polled.
+pub(in crate::runtime) const POLL: Duration = Duration::from_millis(5);
+pub(in crate::runtime) const AUTHORIZATION_ERRORS: [i32; 3] = [
+    TOPIC_AUTHORIZATION_FAILED,
+    GROUP_AUTHORIZATION_FAILED,
+    CLUSTER_AUTHORIZATION_FAILED,
+];
+
+/// Why an attempt at a start-up step has not succeeded, and whether to retry it.
+pub(in crate::runtime) enum Failure {
+    /// Retry until the start-up timeout, then report this error.
+    Retriable(Error),
+    /// A client is waiting for a response. Poll again soon, and report this error at the start-up timeout.
+    Pending(Error),
+    /// The work is making progress, so the timeout restarts. Continue after this delay.
+    Unfinished(Duration),
+    Fatal(Error),
+}
+
+impl From<ClusterError> for Failure {
+    fn from(error: ClusterError) -> Self {
+        match error.class {
+            ErrorClass::Fatal => Self::Fatal(error.into()),
+            _ => Self::Retriable(error.into()),
+        }
+    }
+}
+
+/// The error has the kind `Retry` unless the failure is fatal.
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Fatal(error) => error,
+            Failure::Retriable(error) | Failure::Pending(error) if error.kind() == ErrorKind::Retry => error,
+            Failure::Retriable(error) | Failure::Pending(error) => {
+                Self::new(ErrorKind::Retry, error.message()).caused_by(error)
+            }
+            Failure::Unfinished(_) => Self::new(ErrorKind::Retry, "the step is unfinished"),
+        }
+    }
+}
+
+pub(in crate::runtime) type AttemptResult<T = ()> = std::result::Result<T, Failure>;
+
+/// Makes errors about missing data retriable: records and topics can be deleted during a scan, and the metadata of a
+/// new topic takes time to reach all brokers.
+pub(in crate::runtime) fn retry_if_missing(error: ClusterError) -> Failure {
+    match error.is_unknown_topic() || error.class == ErrorClass::Corrupted {
+        true => error.of_class(ErrorClass::Retry).into(),
+        false => error.into(),
+    }
+}
+
+pub(in crate::runtime) fn pending(what: &str) -> Failure {
+    Failure::Pending(Error::new(ErrorKind::BrokerUnavailable, what))
+}
+
+/// Converts a client error. An unknown topic is retriable, because its creation may still be in progress.
+pub(in crate::runtime) fn retry_if_transient(error: ClusterError) -> Error {
+    let retry = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || error.is_unknown_topic();
+    if retry {
+        Error::new(ErrorKind::Retry, error.message.clone()).caused_by(error)
+    } else {
+        error.into()
+    }
+}

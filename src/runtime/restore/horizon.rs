@@ -1,0 +1,349 @@
+//! Computes the *horizon* of an ordered topology: the event time up to which an idle source partition is complete.
+//!
+//! Suppose that some task has seen a record with time T. Producers are assumed to lag by at most `max_delay`, so after
+//! that delay all records up to T are in their partitions. The horizon is then T, with the end offsets at that moment.
+//! Tasks share the highest time they have seen through their offset metadata. The order thus depends neither on the
+//! instances' clocks nor on the age of the data, and an unreadable partition is never mistaken for an idle one.
+//!
+//! A source connector can lag by more than `max_delay`, because of a backlog or an outage. Its topic therefore has its
+//! own horizon, which never exceeds the watermark that the connector has committed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use crate::{
+    clock::{Now, before},
+    cluster::{
+        self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition, Waker,
+    },
+    dsl::engine::{TopicRef, Topology, repeats},
+    error::{Error, ErrorKind, Result},
+    log_throttle,
+    runtime::{
+        Next,
+        shared::{blueprint::Blueprint, connectors::Connectors, state_machine::StateMachine},
+    },
+    task::{
+        Task,
+        order::{HistoryPhase, Horizon, time_seen},
+    },
+};
+
+const INTERVAL: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// How often offsets and partition counts are looked up while time does not advance.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const BACKOFF: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The current horizons. Each source partition is covered by exactly one of them.
+#[derive(Default)]
+pub(in crate::runtime) struct Horizons {
+    common: Horizon,
+    /// One horizon for each topic that a source connector writes.
+    by_connector_topic: Vec<Horizon>,
+}
+
+impl Horizons {
+    /// See [`Task::follow`].
+    pub(in crate::runtime) fn apply(&self, task: &mut Task, buffer: usize, now: Now) -> Result<bool> {
+        let mut is_ready = false;
+        for horizon in &self.by_connector_topic {
+            if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
+                is_ready |= task.follow(horizon, buffer, now)?;
+            }
+        }
+        Ok(task.follow(&self.common, buffer, now)? || is_ready)
+    }
+}
+
+/// The state that the stream threads share with `HorizonTracker`. They report event times and read the horizons.
+pub(crate) struct SharedHorizon {
+    max_seen_ms: AtomicI64,
+    current: Mutex<Arc<Horizons>>,
+}
+
+impl Default for SharedHorizon {
+    fn default() -> Self {
+        Self {
+            max_seen_ms: AtomicI64::new(-1),
+            current: Mutex::default(),
+        }
+    }
+}
+
+impl SharedHorizon {
+    pub(in crate::runtime) fn observe_time(&self, time: i64) {
+        self.max_seen_ms.fetch_max(time, Relaxed);
+    }
+
+    pub(in crate::runtime) fn get(&self) -> Arc<Horizons> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Keeps the horizons up to date. It runs on the state updater's thread, which may wait for brokers.
+pub(crate) struct HorizonTracker {
+    topology: Topology,
+    application_id: String,
+    shared: Arc<SharedHorizon>,
+    state: Arc<StateMachine>,
+    connectors: Arc<Connectors>,
+    /// The horizon times of the topics that source connectors write, at the last lookup.
+    by_connector_topic: BTreeMap<String, i64>,
+    group: Box<dyn GroupClient>,
+    partitions: Vec<TopicPartition>,
+    /// The start and end offsets of repartition topics from before ordering was enabled. Checked once for unread
+    /// records.
+    unordered_bounds: Option<Vec<(TopicPartition, (i64, i64))>>,
+    /// When to fetch the committed offsets next. `None` while that request is in flight.
+    probe_at: Option<Duration>,
+    step_at: Duration,
+    refresh_at: Duration,
+    max_seen_ms: i64,
+    /// When `max_seen_ms` last increased. `None` unless the input was *live* then, that is, close to the wall clock.
+    live_at: Option<Duration>,
+    /// Future horizon times, and when each takes effect.
+    upcoming_times: VecDeque<(i64, Duration)>,
+    time: i64,
+}
+
+impl HorizonTracker {
+    /// Returns `None` if the topology has nothing to order.
+    pub(in crate::runtime) fn new(
+        b: &Blueprint,
+        client_id: &str,
+        shared: Arc<SharedHorizon>,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Option<Self>> {
+        let plan = b.topology.order_plan();
+        if plan.lanes.is_empty() {
+            return Ok(None);
+        }
+        if b.config.group.with_kafka_streams {
+            let message =
+                "join_kafka_streams cannot be combined with EventTime::ordered(), which Kafka Streams does not support";
+            return Err(Error::new(ErrorKind::Configuration, message)
+                .advised("enable ordering after the last Kafka Streams instance has left"));
+        }
+        b.state.set_awaits_history(b.topology.history_plan().cut_over.is_some());
+        Ok(Some(Self {
+            topology: b.topology.clone(),
+            application_id: b.config.application_id.clone(),
+            shared,
+            state: b.state.clone(),
+            connectors: b.connectors.clone(),
+            by_connector_topic: BTreeMap::new(),
+            group: b
+                .cluster
+                .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
+            partitions: Vec::new(),
+            unordered_bounds: None,
+            probe_at: Some(Duration::ZERO),
+            step_at: Duration::ZERO,
+            refresh_at: Duration::ZERO,
+            max_seen_ms: -1,
+            live_at: None,
+            upcoming_times: VecDeque::new(),
+            time: -1,
+        }))
+    }
+
+    pub(in crate::runtime) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Next {
+        if now.elapsed < self.step_at {
+            return Next::WaitUntil(self.step_at);
+        }
+        self.step_at = now.elapsed + INTERVAL;
+        if self.unordered_bounds.is_none() {
+            self.unordered_bounds = Some(self.fetch_unordered_bounds(admin).inspect_err(warn).unwrap_or_default());
+        }
+        self.probe(now.elapsed);
+        let target = self.target(now);
+        if target > self.upcoming_times.back().map_or(self.time, |(time, _)| *time) {
+            self.upcoming_times.push_back((
+                target,
+                now.elapsed.saturating_add(self.topology.event_time().producer_delay()),
+            ));
+        }
+        while let Some(&(time, _)) = self.upcoming_times.front().filter(|(_, at)| *at <= now.elapsed) {
+            self.upcoming_times.pop_front();
+            (self.time, self.refresh_at) = (time, now.elapsed);
+        }
+        let by_connector_topic = self.connector_topic_times();
+        if by_connector_topic != self.by_connector_topic {
+            (self.by_connector_topic, self.refresh_at) = (by_connector_topic, now.elapsed);
+        }
+        if now.elapsed >= self.refresh_at {
+            match self.look_up(admin) {
+                Ok(Some(horizon)) => {
+                    *self.shared.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizon);
+                    self.refresh_at = now.elapsed + REFRESH_INTERVAL;
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn(&error);
+                    self.step_at = now.elapsed + BACKOFF;
+                }
+            }
+        }
+        Next::WaitUntil(self.step_at)
+    }
+
+    /// Fetches the group's committed offsets. Their metadata has the highest event time that each task has seen.
+    fn probe(&mut self, now: Duration) {
+        while let Some((_, response)) = self.group.poll() {
+            self.probe_at = Some(now + PROBE_INTERVAL - INTERVAL);
+            match response {
+                Ok(GroupResponse::FetchOffsets(offsets)) => {
+                    offsets
+                        .iter()
+                        .filter_map(|o| time_seen(&o.metadata))
+                        .for_each(|time| self.shared.observe_time(time));
+                    self.warn_of_unread_unordered_topics(&offsets);
+                    self.follow_warm_start(&offsets);
+                }
+                Ok(_) => {}
+                Err(error) => warn(&error),
+            }
+        }
+        if !self.partitions.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
+            let unordered = self.unordered_bounds.iter().flatten().map(|(partition, _)| partition);
+            self.group.send(GroupRequest::fetch_offsets(
+                self.partitions.iter().chain(unordered).cloned().collect(),
+            ));
+        }
+    }
+
+    /// Ends the warm start once all tasks of the application have processed their history. A query may need any task.
+    fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
+        if !self.state.awaits_history() {
+            return;
+        }
+        let done = committed
+            .iter()
+            .filter(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done));
+        let done: BTreeSet<_> = done.map(|o| &o.partition).collect();
+        if !self.partitions.is_empty() && self.partitions.iter().all(|partition| done.contains(partition)) {
+            tracing::info!("the history has been processed");
+            self.state.set_awaits_history(false);
+        }
+    }
+
+    fn fetch_unordered_bounds(&self, admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, (i64, i64))>> {
+        let names = self.topology.order_plan().unordered_names(&self.application_id);
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
+        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
+        Ok(partitions.into_iter().zip(bounds).collect())
+    }
+
+    fn warn_of_unread_unordered_topics(&mut self, committed: &[OffsetToCommit]) {
+        for (unordered_partition, (first, end)) in self.unordered_bounds.replace(Vec::new()).unwrap_or_default() {
+            let from = committed
+                .iter()
+                .find(|o| o.partition == unordered_partition)
+                .map_or(first, |o| o.offset.max(first));
+            if from < end {
+                let message = "a repartition topic from before EventTime::ordered() was not read to its end, and this version does not read \
+                     it; run the previous version until its lag is zero, or reset the application";
+                repeats::warn(
+                    &format!("{}: {message}", unordered_partition.topic),
+                    format!("partition {}, offsets {from} to {end}", unordered_partition.partition),
+                );
+            }
+        }
+    }
+
+    /// Returns the event time up to which all input will be complete after `max_delay` has passed.
+    fn target(&mut self, now: Now) -> i64 {
+        let settings = self.topology.event_time();
+        let (slack, delay) = (settings.ordering_slack().unwrap_or_default(), settings.producer_delay());
+        let max_seen_ms = self.shared.max_seen_ms.load(Relaxed);
+        if max_seen_ms > std::mem::replace(&mut self.max_seen_ms, max_seen_ms) {
+            let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(max_seen_ms)) <= slack;
+            self.live_at = is_live.then_some(now.elapsed);
+        }
+        // After live input, let the horizon advance with the clock. Otherwise, after a pause, the first record would be
+        // further ahead of the other tasks' event time than the ordering slack allows.
+        let live = self
+            .live_at
+            .map(|at| round_down(max_seen_ms + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
+        let idle = settings
+            .idle_delay()
+            .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
+        live.into_iter().chain(idle).fold(max_seen_ms, i64::max)
+    }
+
+    fn connector_topic_times(&self) -> BTreeMap<String, i64> {
+        let topics = self.connectors.sources.iter().map(|source| &source.endpoint.topic);
+        let time_of = |topic: &String| Some((topic.clone(), self.connectors.watermark_ms(topic)?.min(self.time)));
+        topics.filter_map(time_of).collect()
+    }
+
+    /// Fetches the end offsets and builds the horizons. Returns `None` if a topic is missing. Its tasks report that.
+    fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizons>> {
+        let plan = self.topology.order_plan();
+        let name = |topic: &TopicRef| topic.full_name(&self.application_id);
+        let names: Vec<String> = plan.sources.iter().map(name).collect();
+        self.partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
+        let partitions = |topic: &TopicRef| {
+            let name = name(topic);
+            self.partitions.iter().filter(move |p| *p.topic == *name)
+        };
+        let mut horizon = Horizon {
+            time: self.time,
+            ..Horizon::default()
+        };
+        let mut sources = Vec::new();
+        for topic in &plan.sources {
+            if partitions(topic).next().is_none() {
+                return Ok(None);
+            }
+            if matches!(topic, TopicRef::Internal(_)) {
+                let tasks = plan.writers_of(topic).map(|(_, writer)| {
+                    let inputs = writer.lanes.iter().flat_map(|lane| &plan.lanes[*lane].topics);
+                    inputs.map(|input| partitions(input).count() as i32).max().unwrap_or(0)
+                });
+                horizon.writers.insert(name(topic).into(), tasks.collect());
+            } else {
+                sources.extend(partitions(topic).cloned());
+            }
+        }
+        // Records of open transactions count: they may still be committed.
+        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
+        horizon.ends = sources
+            .into_iter()
+            .zip(bounds.into_iter().map(|(_, end)| end))
+            .collect();
+        let split_off = |(topic, time): (&String, &i64)| Horizon {
+            time: *time,
+            ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
+            writers: BTreeMap::new(),
+        };
+        let by_connector_topic = self.by_connector_topic.iter().map(split_off).collect();
+        Ok(Some(Horizons {
+            common: horizon,
+            by_connector_topic,
+        }))
+    }
+}
+
+/// Rounds a time down to a coarse step. Each advance makes every task send a marker to every repartition partition.
+fn round_down(time: i64, tolerance: Duration) -> i64 {
+    time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
+}
+
+fn warn(error: &cluster::ClusterError) {
+    const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
+    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+        tracing::warn!(%error, left_out, "{MESSAGE}");
+    }
+}

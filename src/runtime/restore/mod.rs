@@ -1,0 +1,18 @@
+//! The background work on state: opens and restores tasks, follows standby replicas and global stores, and maintains
+//! their topics.
+
+pub(crate) mod globals;
+pub(crate) mod history;
+pub(crate) mod horizon;
+pub(crate) mod identity;
+mod lookups;
+pub(crate) mod positions;
+mod restore_consumer;
+pub(crate) mod source_tables;
+mod staleness;
+pub(crate) mod standby;
+mod standby_offsets;
+mod state_cleaner;
+mod tombstone_retention;
+pub(crate) mod updater;
+pub(crate) mod upkeep;

@@ -1,0 +1,351 @@
+//! Maintains standby replicas, so that taking over a task requires almost no restoration.
+//!
+//! A replica follows its changelogs indefinitely. It never blocks an active or restoring task, and never fails the
+//! instance. A revoked replica stays open briefly, because the group promotes a standby by revoking it and assigning
+//! the active task one heartbeat later.
+//!
+//! A store that is restored from a source topic follows it only up to the committed offset, because it must contain
+//! only processed records.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{
+    lookups::Lookups,
+    source_tables::in_source,
+    staleness::Staleness,
+    updater::{UpdaterParts, close, earlier_wakeup, wipe},
+};
+use crate::{
+    clock::Now,
+    cluster::{Isolation, TaskId, TopicPartition},
+    dsl::engine::{Subtopology, Topology, repeats},
+    error::{Error, ErrorKind, Result},
+    metrics::counters::add,
+    restore::{Progress, Purpose, RestoringTask},
+    runtime::{Next, shared::topology::find_subtopology},
+    state::{StateError, TaskDatabase},
+    task::task_name,
+};
+
+/// How long a revoked replica stays open.
+const LINGER: Duration = Duration::from_secs(5);
+/// The backoff after a retriable error.
+const SHORT_BACKOFF: Duration = Duration::from_millis(100);
+/// The backoff after any other error.
+const LONG_BACKOFF: Duration = Duration::from_secs(5);
+/// The poll interval when idle. New records wake the thread earlier.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the end offsets of the changelogs are requested, which bounds the staleness of replicas.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+enum Stage {
+    Opening(Duration),
+    Following(Box<RestoringTask>, Staleness),
+    /// The task has no changelog to follow.
+    NoChangelog,
+    /// Revoked, but kept open until this time in case it becomes active.
+    Lingering(Option<Box<TaskDatabase>>, Duration),
+}
+
+struct Standby {
+    /// The index of the stream thread to which it is assigned.
+    owner: usize,
+    stage: Stage,
+}
+
+#[derive(Default)]
+pub(in crate::runtime) struct Standbys {
+    tasks: BTreeMap<TaskId, Standby>,
+    probe_at: Duration,
+    /// The start time of the previous step, if that step requested the end offsets. It shows how long the request took.
+    probed_at: Option<Duration>,
+}
+
+impl Standbys {
+    pub(in crate::runtime) fn start(&mut self, task: TaskId, owner: usize, now: Now) {
+        tracing::debug!(task = task_name(task), "started a standby replica");
+        let standby = self.tasks.entry(task).or_insert(Standby {
+            owner,
+            stage: Stage::Opening(now.elapsed),
+        });
+        standby.owner = owner;
+        if let Stage::Lingering(database, _) = &mut standby.stage {
+            if let Some(database) = database.take() {
+                close(&task_name(task), *database);
+            }
+            standby.stage = Stage::Opening(now.elapsed);
+        }
+    }
+
+    pub(in crate::runtime) fn revoke(&mut self, task: TaskId, owner: usize, parts: &mut UpdaterParts, now: Now) {
+        if let Some(standby) = self.tasks.get_mut(&task).filter(|s| s.owner == owner) {
+            parts.standby_offsets.forget(task);
+            let until = now.elapsed + LINGER;
+            standby.stage = match std::mem::replace(&mut standby.stage, Stage::NoChangelog) {
+                Stage::Following(replica, _) => {
+                    Stage::Lingering(Some(Box::new(replica.finish(parts.consumer.as_mut()))), until)
+                }
+                Stage::Opening(_) | Stage::NoChangelog => Stage::Lingering(None, until),
+                lingering @ Stage::Lingering(..) => lingering,
+            };
+        }
+    }
+
+    pub(in crate::runtime) fn contains(&self, task: &str) -> bool {
+        self.tasks.keys().any(|id| task_name(*id) == task)
+    }
+
+    /// Removes the replica of a task that becomes active, and returns its database.
+    pub(in crate::runtime) fn take(&mut self, task: TaskId, parts: &mut UpdaterParts) -> Option<TaskDatabase> {
+        parts.standby_offsets.forget(task);
+        match self.tasks.remove(&task)?.stage {
+            Stage::Following(replica, _) => Some(replica.finish(parts.consumer.as_mut())),
+            Stage::Lingering(database, _) => database.map(|database| *database),
+            Stage::Opening(_) | Stage::NoChangelog => None,
+        }
+    }
+
+    pub(in crate::runtime) fn close(&mut self, parts: &mut UpdaterParts) {
+        let tasks: Vec<TaskId> = self.tasks.keys().copied().collect();
+        for task in tasks {
+            if let Some(database) = self.take(task, parts) {
+                close(&task_name(task), database);
+            }
+        }
+    }
+
+    /// Requests the end offsets of all followed changelogs, if that is due.
+    fn probe(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
+        if let Some(began) = self.probed_at.take() {
+            // The request blocks. Space requests at four times their duration, to leave time for restoration.
+            self.probe_at = began + (now.elapsed.saturating_sub(began) * 4).clamp(PROBE_INTERVAL, PROBE_TIMEOUT * 4);
+        }
+        if now.elapsed < self.probe_at {
+            return Next::WaitUntil(self.probe_at);
+        }
+        let following = self.tasks.values_mut().filter_map(|standby| match &mut standby.stage {
+            Stage::Following(_, staleness) => Some(staleness),
+            _ => None,
+        });
+        let mut replicas: Vec<&mut Staleness> = following.collect();
+        if replicas.is_empty() {
+            return Next::WaitUntil(now.elapsed + IDLE_INTERVAL);
+        }
+        // Skip replicas with an unreadable changelog. One partition without a leader would fail the whole request.
+        for unreadable in parts.metrics.unreadable() {
+            replicas.retain(|replica| replica.changelogs.iter().all(|(_, log)| *log != unreadable.partition));
+        }
+        let logs = replicas.iter().flat_map(|replica| &replica.changelogs);
+        let partitions: Vec<TopicPartition> = logs.map(|(_, log)| log.clone()).collect();
+        let bounds = match partitions.is_empty() {
+            true => Ok(Vec::new()),
+            false => parts
+                .admin
+                .offsets(&partitions, Isolation::ReadCommitted, PROBE_TIMEOUT),
+        };
+        match bounds {
+            Ok(bounds) => {
+                let mut ends = bounds.into_iter().map(|(_, end)| end);
+                for replica in replicas {
+                    let stores = replica.changelogs.iter().map(|(store, _)| *store);
+                    replica
+                        .changelog_ends
+                        .push(now.wall_ms, stores.zip(&mut ends).collect());
+                }
+            }
+            Err(error) => tracing::debug!(%error, "could not fetch the end offsets for standby replicas"),
+        }
+        self.probed_at = Some(now.elapsed);
+        Next::Again
+    }
+
+    /// Applies at most one batch to each replica.
+    pub(in crate::runtime) fn step(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
+        let mut next = earlier_wakeup(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE_INTERVAL));
+        self.tasks.retain(|task, standby| {
+            let (stage, wake) = advance(
+                *task,
+                std::mem::replace(&mut standby.stage, Stage::NoChangelog),
+                parts,
+                now,
+            );
+            next = earlier_wakeup(next, wake);
+            let kept = stage.is_some();
+            standby.stage = stage.unwrap_or(Stage::NoChangelog);
+            kept
+        });
+        next
+    }
+}
+
+/// Advances one replica. Returns its next stage, or `None` once it is closed, and when to call again.
+fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (Option<Stage>, Next) {
+    let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
+    match stage {
+        Stage::Opening(due) if now.elapsed < due => (Some(Stage::Opening(due)), Next::WaitUntil(due)),
+        Stage::Opening(_) => match open(task, parts, now) {
+            Ok((mut replica, staleness)) => {
+                if let Some(view) = replica.view() {
+                    parts.views.publish_standby(task, view);
+                }
+                (Some(Stage::Following(Box::new(replica), staleness)), Next::Again)
+            }
+            Err(e) => {
+                // Usually this instance is still closing the active task, or the changelogs are being created.
+                let wait = if e.kind() == ErrorKind::Retry {
+                    SHORT_BACKOFF
+                } else {
+                    LONG_BACKOFF
+                };
+                tracing::debug!(task = task_name(task), error = %e, "could not open the standby replica; retrying");
+                (Some(Stage::Opening(now.elapsed + wait)), at(wait))
+            }
+        },
+        Stage::Following(replica, staleness) => {
+            let (stage, next) = follow(task, replica, staleness, parts, now);
+            (Some(stage), next)
+        }
+        Stage::NoChangelog => (Some(Stage::NoChangelog), at(IDLE_INTERVAL)),
+        Stage::Lingering(database, until) if now.elapsed < until => {
+            (Some(Stage::Lingering(database, until)), Next::WaitUntil(until))
+        }
+        Stage::Lingering(database, _) => {
+            if let Some(database) = database {
+                parts.close(&task_name(task), *database);
+            }
+            (None, Next::Again)
+        }
+    }
+}
+
+/// Applies one batch.
+fn follow(
+    task: TaskId,
+    mut replica: Box<RestoringTask>,
+    mut staleness: Staleness,
+    parts: &mut UpdaterParts,
+    now: Now,
+) -> (Stage, Next) {
+    let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
+    let before = replica.restored();
+    let progress = replica.step(parts.consumer.as_mut(), parts.config.restore_batch_records);
+    add(&parts.metrics.standby_records, replica.restored() - before);
+    parts
+        .metrics
+        .registry
+        .stores
+        .update(&replica, parts.consumer.as_ref(), now.elapsed);
+    if replica.restored() > before {
+        parts.record_offsets(replica.task(), replica.database());
+    }
+    let progress = progress.and_then(|progress| {
+        follow_commits(task, &mut replica, &mut staleness, parts, now)?;
+        replica.is_whole_at_ms(now.wall_ms)?;
+        let position = |store| {
+            Some(
+                replica
+                    .standings(parts.consumer.as_ref())
+                    .find(|s| s.index == store)?
+                    .position,
+            )
+        };
+        if !replica.is_buffering()
+            && let Some(at_ms) = staleness.complete_at_ms(position)
+        {
+            parts.views.set_standby_caught_up(task, at_ms);
+        }
+        Ok(progress)
+    });
+    match progress {
+        Ok(Progress::Moved) => (Stage::Following(replica, staleness), Next::Again),
+        Ok(Progress::Waiting) => (Stage::Following(replica, staleness), at(IDLE_INTERVAL)),
+        Ok(Progress::Done) => {
+            let database = replica.finish(parts.consumer.as_mut());
+            parts.close(&task_name(task), database);
+            (Stage::NoChangelog, at(IDLE_INTERVAL))
+        }
+        Err(e) => {
+            close_after_error(task, *replica, &e, parts);
+            (Stage::Opening(now.elapsed + LONG_BACKOFF), at(LONG_BACKOFF))
+        }
+    }
+}
+
+/// Lets the tables that are restored from a source topic advance to the offsets that the active task has committed.
+fn follow_commits(
+    task: TaskId,
+    replica: &mut RestoringTask,
+    staleness: &mut Staleness,
+    parts: &mut UpdaterParts,
+    now: Now,
+) -> Result<()> {
+    let Some(targets) = &mut staleness.source_offsets else {
+        return Ok(());
+    };
+    let topology = parts.topology.clone();
+    let Some((committed, requested_ms)) = parts.standby_offsets.poll(&topology, task, now) else {
+        return Ok(());
+    };
+    let tables = parts.source_tables(subtopology(&topology, task)?, task, &committed)?;
+    let mut raised = 0;
+    for table in in_source(&tables) {
+        raised += usize::from(replica.raise_limit(table.replay.store, table.processed, parts.consumer.as_mut())?);
+    }
+    if raised < replica.source_tables() {
+        let message = "a source table has moved to its changelog, or its committed offset has gone back";
+        return Err(Error::new(ErrorKind::Retry, message));
+    }
+    targets.push(
+        requested_ms,
+        in_source(&tables)
+            .map(|table| (table.replay.store, table.processed))
+            .collect(),
+    );
+    Ok(())
+}
+
+fn subtopology(topology: &Topology, task: TaskId) -> Result<&Subtopology> {
+    find_subtopology(topology, task.subtopology).ok_or_else(|| {
+        Error::new(
+            ErrorKind::Topology,
+            "the group assigned a standby task that this topology does not have",
+        )
+    })
+}
+
+fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTask, Staleness)> {
+    let topology = parts.topology.clone();
+    let subtopology = subtopology(&topology, task)?;
+    let Some((committed, requested_ms)) = parts.standby_offsets.poll(&topology, task, now) else {
+        return Err(Error::new(
+            ErrorKind::Retry,
+            "the committed offsets have not arrived yet",
+        ));
+    };
+    let tables = parts.source_tables(subtopology, task, &committed)?;
+    parts.publish_partition_counts(subtopology)?;
+    let changelogs = parts.changelogs(subtopology, task, None, &tables, &mut Lookups::default())?;
+    let name = task_name(task);
+    let mut database = parts.open_database(subtopology, &name)?;
+    parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
+    parts.check_standby_logs(&mut database, &changelogs, now.wall_ms)?;
+    parts.wipe_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
+    let staleness = Staleness::new(&changelogs, requested_ms);
+    let replica = parts.restore(name, database, changelogs, &tables, Purpose::StandBy)?;
+    Ok((replica, staleness))
+}
+
+fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts: &mut UpdaterParts) {
+    let name = task_name(task);
+    repeats::warn(
+        "could not update the standby replica; reopening it",
+        format!("task {name}: {error}"),
+    );
+    let database = replica.finish(parts.consumer.as_mut());
+    parts.close(&name, database);
+    if error.state_error().is_some_and(StateError::is_corruption) {
+        parts.forget_offsets(&name);
+        wipe(&parts.engine, &name);
+    }
+}

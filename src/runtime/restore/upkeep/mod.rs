@@ -1,0 +1,83 @@
+//! Periodic topic maintenance. It runs on the state updater's thread, where waiting for brokers delays neither
+//! heartbeats nor processing.
+
+mod partitions;
+mod purge;
+mod replicas;
+
+use std::{sync::Arc, time::Duration};
+
+use partitions::PartitionCountRefresh;
+use purge::Purge;
+pub(crate) use purge::PurgeableOffsets;
+use replicas::ReplicationCheck;
+
+use super::updater::earlier_wakeup;
+use crate::{
+    cluster::Admin,
+    runtime::{Next, io::manifests::ManifestWriter, shared::blueprint::Blueprint},
+};
+
+/// The timeout is short, because a request blocks restoration.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+struct PeriodicTimer {
+    interval: Duration,
+    next: Option<Duration>,
+}
+
+impl PeriodicTimer {
+    fn new(interval: Duration) -> Self {
+        Self { interval, next: None }
+    }
+
+    /// Returns whether the interval has passed. The first call starts the first interval.
+    fn is_due(&mut self, now: Duration) -> bool {
+        let due = now >= *self.next.get_or_insert(now + self.interval);
+        if due {
+            self.next = Some(now + self.interval);
+        }
+        due
+    }
+
+    fn next(&self) -> Next {
+        self.next.map_or(Next::Again, Next::WaitUntil)
+    }
+}
+
+pub(crate) struct Upkeep {
+    purge: Purge,
+    partitions: PartitionCountRefresh,
+    replicas: ReplicationCheck,
+    manifest: Option<ManifestWriter>,
+}
+
+impl Upkeep {
+    pub(in crate::runtime) fn new(b: &Blueprint, processed: Arc<PurgeableOffsets>) -> Self {
+        Self {
+            purge: Purge::new(processed, b.config.repartition_purge_interval),
+            partitions: PartitionCountRefresh::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
+            replicas: ReplicationCheck::new(&b.topology, &b.config.application_id),
+            manifest: (b.unrecorded.as_ref()).map(|manifest| ManifestWriter::new(&b.cluster, &b.config, manifest, 0)),
+        }
+    }
+
+    pub(in crate::runtime) fn has_unrecorded_manifest(&self) -> bool {
+        self.manifest.is_some()
+    }
+
+    /// `running` is true once tasks have been opened, which implies that all internal topics exist.
+    pub(in crate::runtime) fn step(&mut self, admin: &mut dyn Admin, running: bool, now: Duration) -> Next {
+        if running {
+            self.replicas.check(admin);
+        }
+        let mut next = self.purge.step(admin, now);
+        if let Some(writer) = self.manifest.as_mut().filter(|_| running) {
+            match writer.step(admin, now) {
+                Some(pause) => next = earlier_wakeup(next, Next::WaitUntil(now + pause)),
+                None => self.manifest = None,
+            }
+        }
+        earlier_wakeup(next, self.partitions.step(admin, now))
+    }
+}

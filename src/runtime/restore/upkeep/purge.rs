@@ -1,0 +1,150 @@
+//! Deletes processed records from repartition topics and from the history topics of a warm start. These topics have
+//! unlimited retention, and would otherwise fill the brokers' disks.
+//!
+//! It purges only the topology's own topics, and only up to offsets that this instance has committed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use super::{PeriodicTimer, REQUEST_TIMEOUT};
+use crate::{
+    cluster::{Admin, ClusterError, ErrorClass, TopicPartition, codes::OFFSET_OUT_OF_RANGE},
+    dsl::engine::Topology,
+    runtime::{Next, shared::topology::repartition_topics},
+};
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// The offsets that the stream threads have committed for repartition topics.
+#[derive(Debug, Default)]
+pub(crate) struct PurgeableOffsets {
+    topics: BTreeSet<Arc<str>>,
+    committed: Mutex<Offsets>,
+}
+
+impl PurgeableOffsets {
+    pub(crate) fn new(topology: &Topology, application_id: &str) -> Self {
+        Self {
+            topics: repartition_topics(topology, application_id)
+                .chain(topology.history_plan().history_topics(application_id))
+                .map(Arc::from)
+                .collect(),
+            committed: Mutex::default(),
+        }
+    }
+
+    /// Records a committed offset, if it belongs to a repartition topic.
+    pub(crate) fn record_commit(&self, partition: &TopicPartition, offset: i64) {
+        if self.topics.contains(&partition.topic) {
+            self.lock().insert(partition.clone(), offset);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Offsets> {
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&self) -> Offsets {
+        std::mem::take(&mut *self.lock())
+    }
+
+    /// Returns offsets to the map after a failed purge, unless newer offsets have been committed since.
+    fn put_back(&self, offsets: Offsets) {
+        let mut committed = self.lock();
+        for (partition, offset) in offsets {
+            committed.entry(partition).or_insert(offset);
+        }
+    }
+}
+
+pub(super) struct Purge {
+    processed: Arc<PurgeableOffsets>,
+    timer: PeriodicTimer,
+    /// Whether a permanent failure has been logged.
+    has_warned: bool,
+}
+
+impl Purge {
+    pub(super) fn new(processed: Arc<PurgeableOffsets>, interval: Duration) -> Self {
+        Self {
+            processed,
+            timer: PeriodicTimer::new(interval),
+            has_warned: false,
+        }
+    }
+
+    pub(super) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Next {
+        if !self.timer.is_due(now) {
+            return self.timer.next();
+        }
+        let mut by_topic: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
+        for (partition, offset) in self.processed.take() {
+            by_topic
+                .entry(partition.topic.clone())
+                .or_default()
+                .insert(partition, offset);
+        }
+        for (topic, offsets) in by_topic {
+            self.purge(&topic, offsets, admin);
+        }
+        self.timer.next()
+    }
+
+    fn purge(&mut self, topic: &str, offsets: Offsets, admin: &mut dyn Admin) {
+        let below: Vec<(TopicPartition, i64)> = offsets.iter().map(|(p, o)| (p.clone(), *o)).collect();
+        match admin.delete_records(&below, REQUEST_TIMEOUT) {
+            Ok(()) => tracing::debug!(topic, "processed records were deleted"),
+            // The topic was recreated. The next commit reports an offset of the new topic.
+            Err(e) if e.code == OFFSET_OUT_OF_RANGE || e.is_unknown_topic() => {
+                tracing::debug!(topic, error = %e, "nothing to delete");
+            }
+            Err(e) => {
+                self.processed.put_back(offsets);
+                self.log_failure(topic, &e);
+            }
+        }
+    }
+
+    /// Logs a failed purge. It warns only once, because the usual cause is a missing ACL, and the application keeps
+    /// working without purging.
+    fn log_failure(&mut self, topic: &str, error: &ClusterError) {
+        if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown)
+            || std::mem::replace(&mut self.has_warned, true)
+        {
+            tracing::debug!(topic, %error, "processed records could not be deleted; retrying later");
+            return;
+        }
+        tracing::warn!(
+            topic, %error,
+            "processed records of repartition topics cannot be deleted and stay on the brokers: the application needs \
+             the DELETE ACL on these topics"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(topic: &str) -> TopicPartition {
+        TopicPartition::new(topic, 0)
+    }
+
+    #[test]
+    fn tracks_latest_commit_of_repartition_topics_only() {
+        let processed = PurgeableOffsets {
+            topics: BTreeSet::from(["app-words-repartition".into()]),
+            committed: Mutex::default(),
+        };
+        processed.record_commit(&at("lines"), 9);
+        processed.record_commit(&at("app-words-repartition"), 3);
+        let taken = processed.take();
+        assert_eq!(taken, Offsets::from([(at("app-words-repartition"), 3)]));
+        processed.record_commit(&at("app-words-repartition"), 5);
+        processed.put_back(taken);
+        assert_eq!(processed.take(), Offsets::from([(at("app-words-repartition"), 5)]));
+    }
+}

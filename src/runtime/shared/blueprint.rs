@@ -1,0 +1,76 @@
+//! The result of start-up, from which the threads of an instance are built.
+
+use std::sync::Arc;
+
+use super::{
+    coarse_clock::CoarseClock,
+    connectors::Connectors,
+    patterns::Patterns,
+    source_counts::SourceCounts,
+    state_machine::StateMachine,
+    stop_flags::{StopFlags, UncaughtAction},
+};
+use crate::{
+    cluster::{Cluster, Consumer, ConsumerConfig, TopologyDescription, Waker},
+    config::StreamsConfig,
+    dsl::engine::{Topology, calls::CallRuntime},
+    error::{Error, Result},
+    hosting::{owners::PartitionOwners, views::Views},
+    metrics::counters::Metrics,
+    runtime::io::manifests::UnrecordedManifest,
+    state::StateEngine,
+    task::{KnownCounts, Output},
+};
+
+/// Called with the error that stopped a stream thread.
+pub(crate) type ErrorHandler = Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>;
+
+/// The configuration and shared state from which all state machines are built.
+pub(crate) struct Blueprint {
+    pub(crate) config: Arc<StreamsConfig>,
+    pub(crate) topology: Topology,
+    /// The topology description that is sent to the group coordinator.
+    pub(crate) description: Arc<TopologyDescription>,
+    /// The topology manifest that must be written to Kafka once the instance has been assigned a task.
+    pub(crate) unrecorded: Option<UnrecordedManifest>,
+    pub(crate) compact_offsets: bool,
+    pub(crate) patterns: Arc<Patterns>,
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) engine: StateEngine,
+    pub(crate) on_error: ErrorHandler,
+    pub(crate) state: Arc<StateMachine>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) stop: Arc<StopFlags>,
+    pub(crate) clock: Arc<dyn CoarseClock>,
+    pub(crate) calls: Arc<CallRuntime>,
+    pub(crate) connectors: Arc<Connectors>,
+    /// The store views for interactive queries.
+    pub(crate) views: Arc<Views>,
+    pub(crate) owners: Arc<PartitionOwners>,
+    pub(crate) sources: Arc<SourceCounts>,
+    /// The partition counts of the output topics.
+    pub(crate) counts: Arc<KnownCounts>,
+}
+
+impl Blueprint {
+    pub(in crate::runtime) fn with_dead_letter_topics(&self, output: Output) -> Output {
+        let of_sources = self
+            .topology
+            .dead_letter_topics()
+            .into_iter()
+            .map(|(topic, _)| Some(topic));
+        let all = of_sources.chain([self.config.handlers.dead_letter_topic.clone()]);
+        all.fold(output, Output::with_dead_letter_topic)
+    }
+
+    /// Creates a consumer that reports the partitions it cannot read to the metrics and to `KafkaStreams::stall`.
+    pub(in crate::runtime) fn consumer(
+        &self,
+        config: &ConsumerConfig,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Box<dyn Consumer>> {
+        let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
+        consumer.report_failures_to(self.metrics.registry.read_failures.clone());
+        Ok(consumer)
+    }
+}

@@ -1,0 +1,71 @@
+//! The partition counts of source topics, and the warning about joins whose inputs are not co-partitioned.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use crate::{
+    dsl::engine::{Subtopology, TopicRef},
+    task::Placement,
+};
+
+/// The partition counts of the source topics at start-up.
+#[derive(Debug, Default)]
+pub(crate) struct SourceCounts {
+    counts: Vec<(String, i32)>,
+    has_warned: AtomicBool,
+}
+
+impl SourceCounts {
+    pub(crate) fn new(counts: Vec<(String, i32)>) -> Self {
+        Self {
+            counts,
+            has_warned: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the highest known partition count among the source topics of a sub-topology, or zero.
+    pub(in crate::runtime) fn partitions(&self, subtopology: &Subtopology) -> i32 {
+        let is_read = |name: &str| subtopology.sources.iter().any(|topic| **topic.name() == *name);
+        let counts = self.counts.iter().filter(|(name, _)| is_read(name));
+        counts.map(|(_, count)| *count).max().unwrap_or(0)
+    }
+
+    /// Creates a task's `Placement`. It samples the input records of joins, and checks that each sampled record is in
+    /// the partition that its key hashes to.
+    pub(in crate::runtime) fn placement(&self, subtopology: &Subtopology, partition: i32) -> Placement {
+        let joined = subtopology
+            .copartition_groups
+            .iter()
+            .filter(|group| group.len() > 1)
+            .flatten();
+        let count = joined.filter_map(|source| match subtopology.sources.get(*source)? {
+            TopicRef::External(name) => self.counts.iter().find(|(known, _)| **known == **name),
+            TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
+        });
+        let partitions = count.map(|(_, count)| *count).max().unwrap_or(0);
+        Placement::new(partition, partitions, &subtopology.copartition_groups)
+    }
+
+    /// Warns, once per process, that a join misses records because the source with index `other` is partitioned
+    /// differently.
+    pub(in crate::runtime) fn warn_misplaced(
+        &self,
+        subtopology: &Subtopology,
+        (correctly_placed, other): (usize, usize),
+    ) {
+        let name = |source: usize| match subtopology.sources.get(source) {
+            Some(TopicRef::External(name) | TopicRef::Pattern(name)) => name.to_string(),
+            Some(TopicRef::Internal(topic)) => format!("the repartition topic {}", topic.name),
+            None => String::new(),
+        };
+        if !self.has_warned.swap(true, Relaxed) {
+            tracing::warn!(
+                topic = name(other),
+                joined_with = name(correctly_placed),
+                "a join misses records: the producer of this topic puts keys into other partitions than Java's \
+                 clients and Millstream do. Set its partitioner to `murmur2_random` (librdkafka and clients based on \
+                 it), or call `repartition()` before the join. Only `repartition()` helps if it encodes keys \
+                 differently, for example with another schema ID"
+            );
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The checks and topics for a warm start. A topic's *history* is loaded from files and supplies the records before the
+//! *cut-over* time. The source topic must still have all later records, or there would be a gap.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::{
+    cluster::{Cluster, Isolation, TopicInfo},
+    config::StreamsConfig,
+    dsl::engine::InternalTopic,
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::{
+            cluster_admin::ClusterAdmin,
+            manifests::create_topic,
+            positions::create_positions_topic,
+            retry::{AttemptResult, Failure, retry_if_missing},
+            scan::Scan,
+            writer::SourceRecord,
+        },
+        restore::history::{gap_error, history_covers_deleted},
+        startup::deployment::has_processed,
+    },
+    task::partition_of,
+};
+
+/// The number of records at the end of each source partition whose keys are checked.
+const SAMPLE_RECORDS: i64 = 200;
+const RESET_ADVICE: &str = "run `millstream reset`, which also deletes what has been loaded";
+
+/// Checks that the source topic has all records from the cut-over on. Returns its partition count.
+pub(super) fn check_source_is_complete(
+    admin: &mut ClusterAdmin<'_>,
+    source: &str,
+    cut_over: i64,
+    wall_ms: i64,
+) -> AttemptResult<i32> {
+    if cut_over > wall_ms {
+        let message =
+            format!("the cut-over {cut_over} is in the future, so the input cannot have all records before it");
+        return Err(Failure::Fatal(Error::new(ErrorKind::Configuration, message).advised(
+            "give history_before a time before the export, in milliseconds since the epoch",
+        )));
+    }
+    let bounds = admin.bounds(source)?;
+    for (partition, (first, _)) in bounds.iter().filter(|(_, (first, _))| *first > 0) {
+        if !history_covers_deleted(admin.topics, partition, cut_over, wall_ms)? {
+            return Err(Failure::Fatal(gap_error(partition, *first, cut_over)));
+        }
+    }
+    match bounds.len() {
+        0 => Err(Failure::Retriable(Error::new(
+            ErrorKind::MissingSourceTopic,
+            "the topic is missing",
+        ))),
+        count => Ok(count as i32),
+    }
+}
+
+/// Creates the history and positions topics. If the load `has_begun`, the history topic must already exist.
+pub(super) fn create_topics(
+    admin: &mut ClusterAdmin<'_>,
+    config: &StreamsConfig,
+    (topic, partitions): (&str, i32),
+    has_begun: bool,
+) -> AttemptResult {
+    let found = admin.topics.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
+    match found.first() {
+        Some((_, count)) if *count != partitions => {
+            let message = format!("the topic has {partitions} partitions, but {topic} has {count}");
+            return Err(Failure::Fatal(
+                Error::new(ErrorKind::PartitionsAdded, message).advised(RESET_ADVICE),
+            ));
+        }
+        None if has_begun => {
+            let error = Error::new(ErrorKind::OffsetsLost, format!("{topic} was deleted during the load"));
+            return Err(Failure::Retriable(error.advised(RESET_ADVICE)));
+        }
+        _ => {}
+    }
+    let info = TopicInfo {
+        name: topic.to_owned(),
+        partitions,
+        replication_factor: config.replication_factor.unwrap_or(-1),
+        // Unlimited retention, as for a repartition topic. Otherwise the old timestamps would expire the records.
+        configs: InternalTopic::repartition(topic, None).config,
+    };
+    create_topic(admin.topics, info)?;
+    Ok(create_positions_topic(admin.topics, config)?)
+}
+
+/// Checks, before a load starts, that the application has neither loaded history nor processed input.
+pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_id: &str, topic: &str) -> AttemptResult {
+    let bounds = admin.bounds(topic).map_err(retry_if_missing)?;
+    let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
+        format!("{topic} has records, but their position is lost")
+    } else if has_processed(&admin.committed(application_id)?) {
+        "the application has already processed input".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Fatal(Error::new(ErrorKind::TopologyChanged, message).advised(
+        "remove history_before, or load the history again after `millstream reset`",
+    )))
+}
+
+/// A sample of the source topic's recent keys, with their partitions. It reveals how the live producers partition.
+#[derive(Default)]
+pub(super) struct KeySample {
+    scan: Option<Scan>,
+    is_taken: bool,
+    partitions: i32,
+    keys: BTreeMap<Vec<u8>, i32>,
+}
+
+impl KeySample {
+    pub(super) fn take(
+        &mut self,
+        cluster: &dyn Cluster,
+        admin: &mut ClusterAdmin<'_>,
+        id: &str,
+        source: &str,
+    ) -> AttemptResult {
+        if self.is_taken {
+            return Ok(());
+        }
+        let mut scan = match self.scan.take() {
+            Some(scan) => scan,
+            None => {
+                let partitions = admin.topics.partitions(&[source.to_owned()], REQUEST_TIMEOUT)?;
+                let bounds = admin
+                    .topics
+                    .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
+                self.partitions = partitions.len() as i32;
+                let recent = bounds
+                    .into_iter()
+                    .map(|(first, end)| first.max(end - SAMPLE_RECORDS)..end);
+                Scan::new(cluster, id, partitions.into_iter().zip(recent).collect())?
+            }
+        };
+        let polled = scan.poll(|partition, record| {
+            self.keys.extend(record.key.map(|key| (key.to_vec(), partition)));
+            true
+        });
+        if matches!(polled, Err(Failure::Pending(_) | Failure::Unfinished(_))) {
+            self.scan = Some(scan);
+        }
+        self.is_taken = polled.is_ok();
+        polled
+    }
+
+    /// Fails if the `history` records would put keys into other partitions than the live producers do.
+    pub(super) fn compare(&self, source: &str, history: &VecDeque<SourceRecord>) -> Result<()> {
+        let keyed = || (history.iter()).filter_map(|record| Some((record.key.as_ref()?, record.partition)));
+        if self.keys.is_empty() || keyed().next().is_none() {
+            return Ok(());
+        }
+        let is_default = |key: &[u8], partition: i32| partition_of(key, self.partitions) == partition;
+        // If the history uses the default partitioner, every sampled key can be checked against that partitioner.
+        // Otherwise only the keys that occur in both the sample and the history can be compared.
+        let misplaced: Vec<bool> = match keyed().all(|(key, partition)| is_default(key, partition)) {
+            true => self.keys.iter().map(|(key, live)| !is_default(key, *live)).collect(),
+            false => keyed()
+                .filter_map(|(key, partition)| Some(*self.keys.get(key)? != partition))
+                .collect(),
+        };
+        let (count, all) = (misplaced.iter().filter(|is| **is).count(), misplaced.len());
+        // Tolerate up to 10%, because a few records may have been written manually.
+        if count * 10 <= all {
+            return Ok(());
+        }
+        let message = format!(
+            "{count} of {all} sampled keys of {source} are in another partition than their history would be, so the two \
+             would reach different tasks: the producers use another partitioner"
+        );
+        Err(Error::new(ErrorKind::IncorrectlyPartitioned, message).advised(
+            "call repartition() on the source, give each row the producers' partition, or let the producers use murmur2",
+        ))
+    }
+}

@@ -1,0 +1,299 @@
+//! Loads the *history* of one source topic (its old records, from files) into an internal history topic.
+//!
+//! Each batch is committed with a *position*, the number of rows loaded. Any instance may *claim* the load, which
+//! fences the previous loader. It does so only after the position has stalled, so instances do not keep fencing each
+//! other.
+
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+
+use super::{
+    History,
+    batches::{Batches, Position},
+    checks::{self, KeySample},
+};
+use crate::{
+    clock::Now,
+    cluster::{Cluster, Isolation, NoopWaker},
+    config::StreamsConfig,
+    dsl::{engine::Topology, topology::HistoryPlan},
+    error::{Error, ErrorKind, Result},
+    runtime::io::{
+        cluster_admin::ClusterAdmin,
+        positions::PositionReader,
+        retry::{AttemptResult, Failure},
+        writer::SourceWriter,
+    },
+};
+
+/// How long the position must stall before this instance takes over. It doubles with each further failed claim.
+const LEASE: Duration = Duration::from_secs(3);
+/// A loader that has no batch for this long commits its position again, to show that it is alive.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+/// How many consecutive claims may fail while the load makes no progress.
+const MAX_FAILURES: u32 = 4;
+const BACKOFF: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(2);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+enum Stage {
+    /// Follows the position of another instance.
+    Watch,
+    Claim(SourceWriter),
+    /// Commits a position without records, either as a heartbeat or as the initial position. The initial position comes
+    /// before any record, so a history topic with records always has a position.
+    CommitPosition(SourceWriter, Position),
+    /// Reads the batch after the position. If the batch is not ready by the given time, a heartbeat is committed.
+    Read(SourceWriter, Position, Duration),
+    /// Commits the batch with the position after it.
+    Commit(SourceWriter, Position),
+    Done,
+}
+
+pub(super) struct Loader {
+    topology: Topology,
+    config: Arc<StreamsConfig>,
+    cluster: Arc<dyn Cluster>,
+    source: Arc<str>,
+    topic: String,
+    cut_over: i64,
+    /// The partition count, once the topics have been checked and created.
+    partitions: Option<i32>,
+    /// The function that opens the history. `None` after it was called, or if this instance has no files.
+    history: Option<History>,
+    batches: Option<Batches>,
+    batch_rows: usize,
+    sample: KeySample,
+    positions: PositionReader,
+    stage: Stage,
+    /// The offset of the last position record, and when this instance first saw it.
+    last_seen: Option<(Option<i64>, Duration)>,
+    failures: u32,
+    /// When the current run of failed or pending requests started.
+    waiting_since: Option<Duration>,
+    log_at: Duration,
+}
+
+impl Loader {
+    pub(super) fn new(
+        topology: &Topology,
+        config: &Arc<StreamsConfig>,
+        cluster: &Arc<dyn Cluster>,
+        (source, history): (&Arc<str>, Option<History>),
+        batch_rows: usize,
+    ) -> Self {
+        Self {
+            topology: topology.clone(),
+            config: config.clone(),
+            cluster: cluster.clone(),
+            source: source.clone(),
+            topic: HistoryPlan::prefix(&config.application_id) + source,
+            cut_over: topology.history_plan().cut_over.unwrap_or(0),
+            partitions: None,
+            history,
+            batches: None,
+            batch_rows,
+            sample: KeySample::default(),
+            positions: PositionReader::new(&config.application_id, source),
+            stage: Stage::Watch,
+            last_seen: None,
+            failures: 0,
+            waiting_since: None,
+            log_at: Duration::ZERO,
+        }
+    }
+
+    /// Returns `None` once the history is complete, or else the backoff before the next step.
+    pub(super) fn step(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
+        let is_watching = matches!(self.stage, Stage::Watch);
+        let in_time = now.elapsed < *self.waiting_since.get_or_insert(now.elapsed) + self.config.startup_timeout;
+        let backoff = match self.attempt(admin, now) {
+            Ok(()) => Duration::ZERO,
+            Err(Failure::Unfinished(backoff)) => backoff,
+            Err(Failure::Pending(_)) if in_time => return Ok(Some(POLL)),
+            Err(Failure::Retriable(_)) if in_time && is_watching => return Ok(Some(BACKOFF)),
+            Err(Failure::Pending(error) | Failure::Retriable(error))
+                if !is_watching && self.failures < MAX_FAILURES =>
+            {
+                tracing::info!(topic = &*self.source, %error, "the load of the history was interrupted, or taken over");
+                (self.stage, self.last_seen, self.failures) = (Stage::Watch, None, self.failures + 1);
+                BACKOFF
+            }
+            Err(Failure::Pending(error) | Failure::Retriable(error) | Failure::Fatal(error)) => {
+                return Err(error.after(&format!("the history of the topic {} cannot be loaded", self.source)));
+            }
+        };
+        self.waiting_since = None;
+        Ok((!matches!(self.stage, Stage::Done)).then_some(backoff))
+    }
+
+    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult {
+        let no_records = VecDeque::new();
+        let batch = self.batches.as_ref().map_or(&no_records, |batches| &batches.batch);
+        match &mut self.stage {
+            Stage::Watch => return self.watch(admin, now),
+            Stage::Claim(writer) => writer.claim(&*self.cluster, admin.topics, &mut self.positions)?,
+            Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode(), &[])?,
+            Stage::Commit(writer, end) => writer.commit(batch, &end.encode(), &[])?,
+            Stage::Read(..) | Stage::Done => {}
+        }
+        self.stage = match std::mem::replace(&mut self.stage, Stage::Watch) {
+            Stage::Claim(writer) => match self.stored_position()? {
+                Some(position) if position.is_complete => Stage::Done,
+                Some(position) => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
+                None => {
+                    checks::check_no_earlier_input(admin, &self.config.application_id, &self.topic)?;
+                    Stage::CommitPosition(writer, Position::start(self.cut_over))
+                }
+            },
+            Stage::CommitPosition(writer, position) => self.continue_with(writer, position, now)?,
+            Stage::Read(writer, position, due) => match self.read_after(&position).map_err(Failure::Fatal)? {
+                Some(end) => Stage::Commit(writer, end),
+                None if now.elapsed >= due => Stage::CommitPosition(writer, position),
+                None => Stage::Read(writer, position, due),
+            },
+            Stage::Commit(writer, end) => {
+                self.batches.iter_mut().for_each(|batches| batches.committed(end));
+                self.continue_with(writer, end, now)?
+            }
+            stage @ (Stage::Watch | Stage::Done) => stage,
+        };
+        Ok(())
+    }
+
+    /// Returns the stage after a successful commit.
+    fn continue_with(&mut self, writer: SourceWriter, position: Position, now: Now) -> AttemptResult<Stage> {
+        self.failures = 0;
+        self.log_progress(&position, now);
+        Ok(match position.is_complete {
+            true => Stage::Done,
+            false if writer.is_reusable() => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
+            false => self.claim()?,
+        })
+    }
+
+    fn claim(&self) -> AttemptResult<Stage> {
+        let waker = Arc::new(NoopWaker);
+        SourceWriter::new(&*self.cluster, &self.config, &self.source, &self.topic, waker).map(Stage::Claim)
+    }
+
+    fn watch(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult {
+        let before = self.positions.last.as_ref().map(|(offset, _)| *offset);
+        self.positions
+            .poll(&*self.cluster, admin.topics, Isolation::ReadCommitted)?;
+        let (stored, offset) = (
+            self.stored_position()?,
+            self.positions.last.as_ref().map(|(offset, _)| *offset),
+        );
+        if stored.is_some_and(|position| position.is_complete) {
+            self.stage = Stage::Done;
+            return Ok(());
+        }
+        if offset != before {
+            self.failures = 0;
+        }
+        self.last_seen.take_if(|(known, _)| *known != offset);
+        let since = self.last_seen.get_or_insert((offset, now.elapsed)).1;
+        let has_input = self.history.is_some() || self.batches.is_some();
+        let lease = match has_input {
+            true if stored.is_none() && self.failures == 0 => Duration::ZERO,
+            true => LEASE * (1 << self.failures.saturating_sub(1)),
+            false => self.config.startup_timeout,
+        };
+        if now.elapsed < since + lease {
+            if self.is_log_due(now) {
+                let (topic, rows) = (&*self.source, stored.map_or(0, |position| position.rows));
+                tracing::info!(topic, rows, "waiting in case another instance is loading the history");
+            }
+            return Err(Failure::Unfinished(BACKOFF));
+        }
+        if !has_input {
+            let error = Error::new(
+                ErrorKind::Configuration,
+                "this instance has no input for it, and no other loads it",
+            );
+            return Err(Failure::Fatal(error.advised(
+                "pass the files to KafkaStreamsBuilder::history until they have been loaded",
+            )));
+        }
+        match self.partitions {
+            // Preparation takes time, so the next step reads the position again before it claims the load.
+            None => self.partitions = Some(self.prepare(admin, stored.is_some(), now)?),
+            Some(_) => self.stage = self.claim()?,
+        }
+        Ok(())
+    }
+
+    /// Checks the source topic and creates the topics of the load. Returns the partition count.
+    fn prepare(&mut self, admin: &mut ClusterAdmin<'_>, has_begun: bool, now: Now) -> AttemptResult<i32> {
+        if self.topology.keeps_state_by_partition(&self.source) {
+            self.sample
+                .take(&*self.cluster, admin, &self.config.application_id, &self.source)?;
+        }
+        let partitions = checks::check_source_is_complete(admin, &self.source, self.cut_over, now.wall_ms)?;
+        checks::create_topics(admin, &self.config, (&self.topic, partitions), has_begun)?;
+        Ok(partitions)
+    }
+
+    /// Returns the position after the next batch, once that is ready.
+    fn read_after(&mut self, position: &Position) -> Result<Option<Position>> {
+        if let Some((open, partitions)) = self.history.take().zip(self.partitions) {
+            self.batches = Some(Batches::new(open(partitions)?, self.cut_over, self.batch_rows));
+        }
+        let Some(batches) = &mut self.batches else {
+            return Err(Error::new(ErrorKind::IllegalState, "the input is not open"));
+        };
+        let end = batches.read_after(position)?;
+        if end.is_some() {
+            self.sample.compare(&self.source, &batches.batch)?;
+        }
+        Ok(end)
+    }
+
+    fn stored_position(&self) -> AttemptResult<Option<Position>> {
+        let Some((_, bytes)) = &self.positions.last else {
+            return Ok(None);
+        };
+        let error = match Position::decode(bytes) {
+            Some(position) if position.cut_over == self.cut_over => return Ok(Some(position)),
+            Some(position) if position.rows == 0 && !position.is_complete => {
+                return Ok(Some(Position::start(self.cut_over)));
+            }
+            Some(Position { cut_over, .. }) => {
+                let message = format!(
+                    "it was begun with the cut-over {cut_over}, which is now {}",
+                    self.cut_over
+                );
+                Error::new(ErrorKind::TopologyChanged, message)
+                    .advised("keep the value, or load the history again after `millstream reset`")
+            }
+            None => Error::new(
+                ErrorKind::TopologyChanged,
+                "its position is corrupt, or from a newer release",
+            )
+            .advised("upgrade Millstream, or load the history again after `millstream reset`"),
+        };
+        Err(Failure::Fatal(error))
+    }
+
+    fn is_log_due(&mut self, now: Now) -> bool {
+        let is_due = now.elapsed >= self.log_at;
+        if is_due {
+            self.log_at = now.elapsed + LOG_INTERVAL;
+        }
+        is_due
+    }
+
+    fn log_progress(&mut self, position: &Position, now: Now) {
+        let (is_due, topic, rows) = (self.is_log_due(now), &*self.source, position.rows);
+        match position.is_complete {
+            true if rows == 0 => tracing::warn!(
+                topic,
+                cut_over = self.cut_over,
+                "the history has no row before the cut-over; check that both are in milliseconds since the epoch"
+            ),
+            true => tracing::info!(topic, rows, "loaded the history"),
+            false if is_due => tracing::info!(topic, rows, "loading the history"),
+            false => {}
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! Plans a move to more partitions: compares the old application with this one, and decides which stores to copy.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use super::{
+    RESTART_ADVICE, StateMove, copy::Progress, failure, poll_to_completion, rejection, rows::Store, store_rejection,
+};
+use crate::{
+    cluster::{
+        Isolation, OffsetToCommit, TopicInfo, TopicPartition,
+        derivation::{derive, inputs},
+    },
+    config::TopologyChanges,
+    dsl::{
+        engine::{Subtopology, TopicRef},
+        fnv::hash64,
+        topology::{growth::Growth, manifest::compare},
+    },
+    error::{Error, ErrorKind},
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::{
+            manifests::{ManifestReader, StoredManifest, create_topic},
+            positions::create_positions_topic,
+            retry::{AttemptResult, Failure, pending},
+        },
+        shared::topology::describe,
+        startup::state_move::reader::Offsets,
+    },
+    task::Lineage,
+};
+
+const SAME_VERSION_ADVICE: &str = "run this version under the old application ID first, with the old partition counts";
+
+pub(super) struct Plan {
+    topics: Vec<TopicInfo>,
+    pub(super) stores: Vec<Store>,
+    pub(super) offsets: Vec<OffsetToCommit>,
+    /// A hash of the old application's offsets and the new partition counts, to detect changes during the move.
+    pub(super) fingerprint: u64,
+}
+
+/// The offsets and topics of the old application, and the partition counts of the new application's inputs.
+pub(super) struct Inventory {
+    pub(super) committed: Offsets,
+    /// The offset ranges of the source topics and the old internal topics.
+    pub(super) bounds: BTreeMap<TopicPartition, Range<i64>>,
+    pub(super) new_counts: BTreeMap<String, i32>,
+}
+
+fn count_in<T>(partitions: &BTreeMap<TopicPartition, T>, topic: &str) -> i32 {
+    let mut all = partitions.range(TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX));
+    all.next_back().map_or(0, |(last, _)| last.partition + 1)
+}
+
+pub(super) fn lineage(offset: &OffsetToCommit) -> Option<Lineage> {
+    Lineage::of_offset(&offset.partition.topic, offset.offset, &offset.metadata)
+}
+
+impl Inventory {
+    /// Returns how many partitions of an input the old application has read. Offset metadata also records this count
+    /// (the `coverage`), so a partition whose own offset has expired is included.
+    pub(super) fn old_count(&self, topic: &str) -> i32 {
+        let covered = self
+            .committed
+            .values()
+            .filter_map(|offset| lineage(offset)?.coverage(topic));
+        covered.fold(count_in(&self.committed, topic), |count, covered| {
+            count.max(covered.offset as i32)
+        })
+    }
+
+    pub(super) fn new_count(&self, topic: &str) -> i32 {
+        self.new_counts.get(topic).copied().unwrap_or(0)
+    }
+}
+
+impl StateMove<'_> {
+    pub(super) async fn plan(&mut self) -> AttemptResult<Plan> {
+        let (config, topology) = (self.reader.config, self.topology);
+        self.check_versions().await?;
+        let (old, description) = (self.fetch_inventory()?, describe(topology, config));
+        let growths = self.growths(&old)?;
+        let (mut topics, mut stores, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
+        for (n, part) in topology.subtopologies().iter().enumerate() {
+            topics.extend(description.subtopologies[n].internal_topics().map(|topic| TopicInfo {
+                partitions: old.new_counts.get(&topic.name).copied().unwrap_or(growths[n].new),
+                ..topic.clone()
+            }));
+            let mut own = self.stores(part, &growths)?;
+            offsets.extend(self.offsets(&old, part, growths[n], &own).await?);
+            stores.append(&mut own);
+        }
+        let changelogs: BTreeSet<&str> = stores.iter().map(|store| &*store.source).collect();
+        let ends = old.bounds.iter().filter(|(p, _)| changelogs.contains(&*p.topic));
+        let ends = ends.map(|(p, range)| format!("{} {},", p.topic, range.end));
+        let positions = old.committed.iter().map(|(p, o)| format!("{} {},", p.topic, o.offset));
+        let counts = topics
+            .iter()
+            .map(|topic| format!("{} {},", topic.name, topic.partitions));
+        let fingerprint = hash64(&ends.chain(positions).chain(counts).collect::<String>());
+        Ok(Plan {
+            topics,
+            stores,
+            offsets,
+            fingerprint,
+        })
+    }
+
+    async fn check_versions(&mut self) -> AttemptResult {
+        let (from, own) = (self.from, self.topology.manifest_of(self.from));
+        let mut sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
+        if sources.any(|source| matches!(source, TopicRef::Pattern(_))) {
+            return Err(rejection(
+                "a source reads topics by a pattern",
+                "first deploy a version that names the topics",
+            ));
+        }
+        if self.has_connectors {
+            let remedy = "keep the partition count, or run the sources and sinks in an application of their own";
+            return Err(rejection(
+                "the positions of sources and sinks belong to the old application ID",
+                remedy,
+            ));
+        }
+        if !own.history.is_empty() {
+            let remedy = "complete the warm start, and first deploy a version without history_before";
+            return Err(rejection("a warm start would load its history again", remedy));
+        }
+        let (cluster, mut manifests) = (self.reader.cluster, ManifestReader::default());
+        match poll_to_completion(self.reader.timer, self.reader.config.startup_timeout, || {
+            manifests.read(cluster, &mut self.cluster_admin(), from)
+        })
+        .await?
+        {
+            StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(()),
+            StoredManifest::Manifest(old) => {
+                let changes: String = compare(&old, &own)
+                    .iter()
+                    .map(|change| format!("; {}", change.what))
+                    .collect();
+                Err(rejection(
+                    format!("the topology differs from that of {from}{changes}"),
+                    SAME_VERSION_ADVICE,
+                ))
+            }
+            StoredManifest::Nothing => Err(rejection(
+                format!(
+                    "{from} has no manifest: the ID is wrong, it has no state, or only an earlier release has run it"
+                ),
+                SAME_VERSION_ADVICE,
+            )),
+            StoredManifest::Forbidden => Err(rejection(
+                format!("the manifest of {from} may not be read"),
+                "grant READ on the topics and the group of the old application",
+            )),
+        }
+    }
+
+    fn bounds(
+        &mut self,
+        topics: &[String],
+        isolation: Isolation,
+    ) -> AttemptResult<BTreeMap<TopicPartition, Range<i64>>> {
+        self.reader.bounds(topics, isolation).map_err(failure)
+    }
+
+    fn count_members(&mut self, group: &str) -> AttemptResult<usize> {
+        Ok(self
+            .groups
+            .members(group, REQUEST_TIMEOUT)?
+            .map_or(0, |group| group.members.len()))
+    }
+
+    fn fetch_inventory(&mut self) -> AttemptResult<Inventory> {
+        let (from, description) = (self.from, describe(self.topology, self.reader.config));
+        if self.count_members(from)? > 0 {
+            let cause = format!("instances of {from} are still running, or stopped less than a session timeout ago");
+            self.fail_unless_dry_run(rejection(cause, "stop all instances of the old application"))?;
+        }
+        let committed = self.cluster_admin().committed(from)?;
+        if committed.is_empty() {
+            return Err(rejection(
+                format!("{from} has no committed offsets"),
+                SAME_VERSION_ADVICE,
+            ));
+        }
+        let internal = Vec::from_iter(self.topology.manifest_of(from).internal_topics().into_iter().cloned());
+        let mut bounds = self.bounds(&internal, Isolation::ReadCommitted)?;
+        if let Some(missing) = internal.iter().find(|topic| count_in(&bounds, topic) == 0) {
+            return Err(rejection(format!("{missing} does not exist"), SAME_VERSION_ADVICE));
+        }
+        if bounds != self.bounds(&internal, Isolation::ReadUncommitted)? {
+            let error = Error::new(ErrorKind::Retry, format!("{from} has an open transaction"));
+            self.fail_unless_dry_run(Failure::Retriable(error))?;
+        }
+        let parts = || description.subtopologies.iter();
+        let sources: Vec<String> = parts().flat_map(|part| part.source_topics.clone()).collect();
+        bounds.extend(self.bounds(&sources, Isolation::ReadUncommitted)?);
+        let declared = parts().flat_map(|part| &part.repartition_source_topics);
+        let mut new_counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).collect();
+        new_counts.extend(sources.iter().map(|topic| (topic.clone(), count_in(&bounds, topic))));
+        new_counts.retain(|_, count| *count > 0);
+        derive(&description, &mut new_counts);
+        if let Some(topic) = parts().flat_map(inputs).find(|topic| !new_counts.contains_key(*topic)) {
+            let cause = format!("the partition count of {topic} is unknown");
+            return Err(rejection(cause, "declare it with Repartitioned::partitions"));
+        }
+        let committed = committed.into_iter().map(|o| (o.partition.clone(), o)).collect();
+        Ok(Inventory {
+            committed,
+            bounds,
+            new_counts,
+        })
+    }
+
+    fn growths(&self, inventory: &Inventory) -> AttemptResult<Vec<Growth>> {
+        let (config, parts) = (self.reader.config, self.topology.subtopologies());
+        let old_count = |topic: &TopicRef| inventory.old_count(&topic.full_name(self.from));
+        let new_count = |topic: &TopicRef| inventory.new_count(&topic.full_name(&config.application_id));
+        let mut growths = Vec::new();
+        for part in parts {
+            let changelog = part.stores.iter().find_map(|store| store.changelog.as_ref());
+            let old = changelog.map(|topic| count_in(&inventory.bounds, &topic.full_name(self.from)));
+            let old = old.or_else(|| part.sources.iter().map(old_count).max()).unwrap_or(0);
+            let new = part.sources.iter().map(new_count).max().unwrap_or(0);
+            let stateful = self.topology.stateful_inputs(part);
+            let rehashes = stateful
+                .iter()
+                .any(|topic| old != new || old_count(topic) != new_count(topic));
+            if let Some(small) = stateful
+                .iter()
+                .find(|topic| rehashes && new_count(topic) < old.max(new))
+            {
+                let (name, count) = (small.full_name(&config.application_id), new_count(small));
+                let cause = format!(
+                    "{name} has {count} partitions, but its sub-topology needs {}",
+                    old.max(new)
+                );
+                return Err(rejection(
+                    cause,
+                    "give the inputs of a sub-topology one partition count, at least the old one",
+                ));
+            }
+            growths.push(Growth { old, new, rehashes });
+        }
+        if growths.iter().all(|growth| !growth.rehashes) {
+            if !config.move_dry_run {
+                let remedy = "add partitions to the source topics, or raise Repartitioned::partitions";
+                return Err(rejection("no store gets more partitions", remedy));
+            }
+            // Partitions cannot be removed, so a dry run must work before any are added. Check as if every store grew.
+            for (growth, part) in growths.iter_mut().zip(parts) {
+                growth.rehashes = !self.topology.stateful_inputs(part).is_empty();
+            }
+        }
+        Ok(growths)
+    }
+
+    fn stores(&self, part: &Subtopology, growths: &[Growth]) -> AttemptResult<Vec<Store>> {
+        let (id, mut stores) = (&self.reader.config.application_id, Vec::new());
+        let accepts_loss = self.reader.config.topology_changes == TopologyChanges::Always;
+        let changelog = |name: &str, id: &str| {
+            let store = self.topology.all_stores().find(|store| *store.spec.name == *name);
+            store
+                .and_then(|store| Some(store.changelog.as_ref()?.full_name(id)))
+                .unwrap_or_default()
+        };
+        for name in part.stores.iter().map(|store| &store.spec.name) {
+            let planned = self.topology.store_move(name, id, growths, accepts_loss);
+            if let Some(planned) = planned.map_err(|obstacle| store_rejection(name, obstacle))? {
+                let source = changelog(planned.rows.source().as_ref().unwrap_or(name), self.from);
+                stores.push(Store::new(planned, source, changelog(name, id)));
+            }
+        }
+        Ok(stores)
+    }
+
+    /// Fails if this application has records, offsets or members that do not come from this move.
+    pub(super) async fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> AttemptResult {
+        let id = &self.reader.config.application_id;
+        progress.map_or(Ok(()), |progress| progress.check(plan))?;
+        let names: Vec<String> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
+        let bounds = self.bounds(&names, Isolation::ReadUncommitted)?;
+        let differs = |topic: &&TopicInfo| ![0, topic.partitions].contains(&count_in(&bounds, &topic.name));
+        if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().find(differs) {
+            return Err(rejection(
+                format!("{name} exists, but not with {partitions} partitions"),
+                RESTART_ADVICE,
+            ));
+        }
+        let is_used = match progress {
+            Some(progress) if progress.is_verified => false,
+            None if bounds.values().any(|range| range.end > 0) => true,
+            _ => !self.cluster_admin().committed(id)?.is_empty(),
+        };
+        if !is_used && self.count_members(id)? == 0 {
+            return Ok(());
+        }
+        match Progress::read_latest(&mut self.reader).await?.as_ref() == progress {
+            true => Err(rejection(format!("{id} has already run"), RESTART_ADVICE)),
+            false => Err(pending("another instance is moving the state")),
+        }
+    }
+
+    pub(super) fn create_topics(&mut self, plan: &Plan) -> AttemptResult {
+        create_positions_topic(self.reader.admin, self.reader.config)?;
+        for topic in &plan.topics {
+            create_topic(self.reader.admin, topic.clone())?;
+        }
+        Ok(())
+    }
+}
