@@ -99,7 +99,7 @@ use millstream_core::{assignor, commit, mutants, restore, task};
 pub use millstream_dsl as dsl;
 pub use millstream_dsl::json_serde;
 pub use millstream_state as state;
-pub use runtime::{Stall, State};
+pub use runtime::{DeploymentPlan, Stall, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
 /// For the command-line tool.
 #[doc(hidden)]

@@ -233,6 +233,16 @@ impl Error {
         self
     }
 
+    /// Appends an independent reason for the same failure.
+    #[doc(hidden)]
+    pub fn and(mut self, other: &Self) -> Self {
+        self.message = match self.advice() == other.advice() {
+            true => format!("{}; {}", self.message, other.message),
+            false => format!("{self}. In addition, {other}"),
+        };
+        self
+    }
+
     /// Marks the error as final, replacing advice that assumes an automatic retry.
     #[doc(hidden)]
     pub fn that_ends(self) -> Self {

@@ -19,6 +19,7 @@ pub(crate) mod stream;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 pub use shared::{stall::Stall, state_machine::State};
+pub use startup::DeploymentPlan;
 
 /// The default timeout of a blocking admin request.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -13,7 +13,7 @@ use crate::{
     application_scope,
     client::Progress,
     clock::Clock,
-    cluster::Cluster,
+    cluster::{Admin, Cluster},
     config::StreamsConfig,
     dsl::engine::{Topology, calls::Spawn},
     error::{Error, ErrorKind, Result},
@@ -23,7 +23,7 @@ use crate::{
         connect::ConnectorSetup,
         instance::spawn::{Instance, blocking, is_any_instance_closing},
         shared::{blueprint::Blueprint, coarse_clock::TickingClock, state_machine::StateMachine},
-        startup::{Startup, state_dir, steps::Steps},
+        startup::{DeploymentPlan, Startup, session::client_id, state_dir, steps::Steps},
     },
     state::StateEngine,
 };
@@ -49,6 +49,32 @@ impl KafkaStreamsBuilder {
         self.launch(Arc::new(cluster), topology).await
     }
 
+    /// Finds out what [`start`](Self::start) would do, without writing to the cluster or opening the state directory.
+    /// The application may be running. Serdes run as in a start, so one for a schema registry may register its schema.
+    ///
+    /// # Errors
+    /// Fails as `start` does if the settings, the source topics or the adapters are invalid, or the cluster cannot be
+    /// read. A rejected change is no error: see [`DeploymentPlan::rejections`].
+    pub async fn dry_run(self, topology: Topology) -> Result<DeploymentPlan> {
+        self.config.validate()?;
+        let cluster = self.config.cluster()?;
+        self.plan(Arc::new(cluster), topology).await
+    }
+
+    /// Like `dry_run`, on the given cluster.
+    pub async fn dry_run_on(self, cluster: impl Cluster + 'static, topology: Topology) -> Result<DeploymentPlan> {
+        self.config.validate_for_given_cluster()?;
+        self.plan(Arc::new(cluster), topology).await
+    }
+
+    async fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<DeploymentPlan> {
+        self.with_startup(cluster, topology, |startup, admin, clock| {
+            let steps = Steps::new(move || clock.now(), async |timer| startup.dry_run(timer, admin).await);
+            complete(steps, &AtomicBool::new(false))
+        })
+        .await
+    }
+
     async fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<KafkaStreams> {
         let app = self.create(cluster, topology, Arc::default()).await?;
         let in_time = app.wait_until_joined().await;
@@ -62,53 +88,56 @@ impl KafkaStreamsBuilder {
         topology: Topology,
         cancelled: Arc<AtomicBool>,
     ) -> Result<KafkaStreams> {
-        let id = Some(self.config.application_id.clone());
-        for warning in topology.warnings().iter() {
-            tracing::warn!("{warning}");
-        }
-        let calls = crate::runtime::instance::calls::current_executor();
-        blocking(move || application_scope::within(id, || self.launch_blocking(cluster, topology, calls, &cancelled)))
-            .await
+        let handle = self.handle.clone();
+        self.with_startup(cluster, topology, move |mut startup, admin, clock| {
+            startup.engine = open_state_dir(&startup.config, &startup.topology)?;
+            let steps = Steps::new(move || clock.now(), async |timer| startup.run(timer, admin).await);
+            let blueprint = complete(steps, &cancelled)?;
+            let progress = Arc::new(Progress::new(
+                blueprint.cluster.clone(),
+                admin,
+                &blueprint.topology,
+                blueprint.patterns.clone(),
+                blueprint.counts.clone(),
+                &blueprint.config.application_id,
+                clock.now().wall_ms,
+            )?);
+            KafkaStreams::spawn(blueprint, clock, progress, handle)
+        })
+        .await
     }
 
-    fn launch_blocking(
+    /// Runs `work` on a thread that may block. The state directory is not open yet.
+    async fn with_startup<T: Send + 'static>(
         self,
         cluster: Arc<dyn Cluster>,
         topology: Topology,
-        executor: Arc<dyn Spawn>,
-        cancelled: &AtomicBool,
-    ) -> Result<KafkaStreams> {
-        let config = self.config;
-        let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
-        let clock = Clock::new();
-        let startup = Startup {
-            connectors: ConnectorSetup::new(self.connectors, &topology, &config, &executor)?,
-            engine: open_state_dir(&config, &topology)?,
-            clock: Arc::new(TickingClock::new(clock)),
-            on_error: self.on_error,
-            config,
-            topology,
-            cluster,
-            warm_start,
-            executor,
-        };
-        let mut admin = startup.cluster.admin(&startup.client_id())?;
-        let steps = Steps::new(
-            move || clock.now(),
-            async |timer| startup.run(timer, admin.as_mut()).await,
+        work: impl FnOnce(Startup, &mut dyn Admin, Clock) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        for warning in topology.warnings().iter() {
+            tracing::warn!("{warning}");
+        }
+        let (id, executor) = (
+            Some(self.config.application_id.clone()),
+            crate::runtime::instance::calls::current_executor(),
         );
-        let blueprint = complete(steps, cancelled)?;
-        let progress = Arc::new(Progress::new(
-            blueprint.cluster.clone(),
-            admin.as_mut(),
-            &blueprint.topology,
-            blueprint.patterns.clone(),
-            blueprint.counts.clone(),
-            &blueprint.config.application_id,
-            clock.now().wall_ms,
-        )?);
-        drop(admin);
-        KafkaStreams::spawn(blueprint, clock, progress, self.handle)
+        let run = move || {
+            let (config, clock) = (self.config, Clock::new());
+            let startup = Startup {
+                warm_start: self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?,
+                connectors: ConnectorSetup::new(self.connectors, &topology, &config, &executor)?,
+                engine: StateEngine::in_memory(),
+                clock: Arc::new(TickingClock::new(clock)),
+                on_error: self.on_error,
+                config,
+                topology,
+                cluster,
+                executor,
+            };
+            let mut admin = startup.cluster.admin(&client_id(&startup.config))?;
+            work(startup, admin.as_mut(), clock)
+        };
+        blocking(move || application_scope::within(id, run)).await
     }
 }
 
@@ -193,11 +222,11 @@ impl KafkaStreams {
 }
 
 /// Runs the steps of start-up in real time. Fails with `ShutdownRequested` once cancelled.
-fn complete(mut steps: Steps<'_, Blueprint>, cancelled: &AtomicBool) -> Result<Blueprint> {
+fn complete<T>(mut steps: Steps<'_, T>, cancelled: &AtomicBool) -> Result<T> {
     while !cancelled.load(Relaxed) {
         match steps.step()? {
             ControlFlow::Continue(pause) => std::thread::sleep(pause),
-            ControlFlow::Break(blueprint) => return Ok(blueprint),
+            ControlFlow::Break(result) => return Ok(result),
         }
     }
     Err(Error::new(ErrorKind::ShutdownRequested, "start-up was cancelled"))

@@ -25,7 +25,7 @@ use crate::{
         instance::assembly::{Assembly, ServiceWakers, StreamRunner, stream_threads},
         restore::globals::GlobalRunner,
         shared::blueprint::Blueprint,
-        startup::{Startup, steps::Steps},
+        startup::{Startup, session::client_id, steps::Steps},
     },
     state::{DiskCopy, MemoryDisk, StateEngine},
 };
@@ -233,7 +233,7 @@ impl Instance {
             on_error: plan.on_error.clone(),
             cluster,
         };
-        let mut admin = self.cluster.admin(&startup.client_id())?;
+        let mut admin = self.cluster.admin(&client_id(config))?;
         let now = Rc::new(Cell::new(local_time(now_us, now_us, self.skew_ms)));
         self.lifecycle = Lifecycle::Starting(Box::new(Starting {
             now: now.clone(),

@@ -104,24 +104,26 @@ pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>)
             derive_from_writers(topology, known);
         }
         if known.len() == before {
+            break_cycle(topology, known);
+        }
+        if known.len() == before {
             return;
         }
     }
 }
 
-/// Like [`derive`], also for sub-topologies that read their own output, whose input counts depend on each other. `known`
-/// must have all source topics.
-pub(crate) fn derive_with_cycles(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
-    loop {
-        derive(topology, known);
-        let candidates = topology.subtopologies.iter().filter_map(|s| {
-            let sink = s.repartition_sink_topics.iter().find(|n| !known.contains_key(*n))?;
-            Some((*inputs(s).filter_map(|n| known.get(n)).max()?, sink))
-        });
-        // No count that is still unknown can exceed the largest candidate, so that one is final.
-        let Some((count, sink)) = candidates.max() else { return };
-        known.insert(sink.clone(), count);
+/// Derives one count among sub-topologies that read their own output, whose input counts depend on each other.
+fn break_cycle(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
+    let mut sources = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
+    if !sources.all(|name| known.contains_key(name)) {
+        return;
     }
+    let candidates = topology.subtopologies.iter().filter_map(|s| {
+        let sink = s.repartition_sink_topics.iter().find(|n| !known.contains_key(*n))?;
+        Some((*inputs(s).filter_map(|n| known.get(n)).max()?, sink))
+    });
+    // No count that is still unknown can exceed the largest candidate, so that one is final.
+    known.extend(candidates.max().map(|(count, sink)| (sink.clone(), count)));
 }
 
 /// Derives the counts of the topics written by sub-topologies whose input counts are all known. If several of these

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     TaskId, TopicInfo, TopologyDescription,
-    derivation::{copartitioned, derive_with_cycles, fixed_partition_counts, inputs},
+    derivation::{copartitioned, derive, fixed_partition_counts, inputs},
 };
 
 /// Status codes of heartbeat responses.
@@ -44,7 +44,7 @@ pub fn configure(topology: &TopologyDescription, count: impl Fn(&str) -> Option<
         return layout_with_status(MISSING_SOURCE_TOPICS, text);
     }
     let mut known = fixed_partition_counts(topology, &count);
-    derive_with_cycles(topology, &mut known);
+    derive(topology, &mut known);
 
     for names in copartitioned(topology) {
         let counts: BTreeMap<&str, i32> = names.into_iter().filter_map(|n| Some((n, *known.get(n)?))).collect();

@@ -107,6 +107,11 @@ impl PlacementScan {
         self.rows.notes().copied()
     }
 
+    /// Returns whether there are rows, and the serde can read none of the keys.
+    pub fn is_unreadable(&self) -> bool {
+        self.last_flags.is_none() && self.findings().next().is_some()
+    }
+
     /// Returns whether the last records of a changelog suggest that the key encoding has changed since they were written.
     pub fn suggests_change(&self) -> bool {
         self.last_flags.is_some_and(|(_, is_outdated)| is_outdated) || self.findings().any(|f| f == Finding::Misplaced)

@@ -1,7 +1,11 @@
 //! Checks the sources and sinks at start-up, and creates their topics. An *adapter* is the code that talks to an
 //! external system. A *split* is a part of a source that is read independently.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     adapter::{AdapterTask, Outcome},
@@ -186,7 +190,7 @@ impl ConnectorSetup {
 
     /// Creates the positions topic. Missing source, sink and dead-letter topics are left to the brokers' auto-creation.
     pub(crate) fn create_topics(&mut self, admin: &mut dyn Admin, now: Now) -> Result<Option<Duration>> {
-        if self.has_topics || self.is_empty() {
+        if self.has_topics {
             return Ok(None);
         }
         let waited = now.elapsed - *self.since.get_or_insert(now.elapsed);
@@ -200,11 +204,19 @@ impl ConnectorSetup {
         Ok(None)
     }
 
-    fn try_create_topics(&self, admin: &mut dyn Admin) -> AttemptResult {
+    /// Returns the topics that the sources write and the sinks read.
+    pub(crate) fn topics(&self) -> Vec<String> {
         let dead_letters = self.sources.iter().filter_map(|s| s.options.dead_letter_topic.clone());
         let topics = self.endpoints().map(|endpoint| endpoint.topic.clone());
-        let topics: BTreeSet<String> = topics.chain(dead_letters).collect();
-        let missing = admin.auto_create_topics(&Vec::from_iter(topics), REQUEST_TIMEOUT)?;
+        Vec::from_iter(BTreeSet::from_iter(topics.chain(dead_letters)))
+    }
+
+    pub(crate) fn has_sources(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
+    fn try_create_topics(&self, admin: &mut dyn Admin) -> AttemptResult {
+        let missing = admin.auto_create_topics(&self.topics(), REQUEST_TIMEOUT)?;
         if !missing.is_empty() {
             let message = format!("topics of sources or sinks are missing: {}", missing.join(", "));
             let error = Error::new(ErrorKind::MissingSourceTopic, message);
@@ -212,37 +224,35 @@ impl ConnectorSetup {
                 error.advised("create the topics or correct their names"),
             ));
         }
-        for source in &self.sources {
-            self.check_splits(admin, source)?;
-        }
-        if !self.sources.is_empty() {
+        if self.has_sources() {
+            let counts = BTreeMap::from_iter(admin.partition_counts(&self.topics(), REQUEST_TIMEOUT)?);
+            self.missing_partitions(&counts).next().map_or(Ok(()), Err)?;
             create_positions_topic(admin, &self.config)?;
         }
         Ok(())
     }
 
-    /// With `partition_per_split`, checks that the topic has a partition for each split. Without it, warns if the
-    /// topology is ordered: splits that share a partition interleave their records, which ordering cannot undo.
-    fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> AttemptResult {
-        let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
-        if source.options.partition_per_split {
-            let counts = admin.partition_counts(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
-            if let Some((_, count)) = counts.first().filter(|(_, count)| (*count as usize) < splits) {
-                let message = format!("the source {name} has {splits} splits, but {topic} has {count} partitions");
-                return Err(Failure::Fatal(invalid(
-                    message,
-                    "add partitions, or remove partition_per_split()",
-                )));
-            }
-        } else if self.is_ordered && source.limits_event_time && splits > 1 {
-            tracing::warn!(
-                source = name,
-                splits,
-                "several splits write to each partition, so the records of one that is behind can be late; use \
-                 SourceOptions::partition_per_split() and call repartition() on the topic's stream"
-            );
-        }
-        Ok(())
+    /// Returns an error for each source with `partition_per_split` whose topic has too few partitions.
+    pub(crate) fn missing_partitions(&self, counts: &BTreeMap<String, i32>) -> impl Iterator<Item = Error> {
+        let sources = self.sources.iter().filter(|s| s.options.partition_per_split);
+        sources.filter_map(|source| {
+            let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
+            let count = counts.get(topic).filter(|count| (**count as usize) < splits)?;
+            let message = format!("the source {name} has {splits} splits, but {topic} has {count} partitions");
+            Some(invalid(message, "add partitions, or remove partition_per_split()"))
+        })
+    }
+
+    /// Splits that share a partition interleave their records, which ordering cannot undo.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let shares = |s: &&SourcePlan| s.limits_event_time && s.splits.len() > 1 && !s.options.partition_per_split;
+        self.sources.iter().filter(|_| self.is_ordered).filter(shares).map(|source| {
+            format!(
+                "source {}: several splits write to each partition, so the records of one that is behind can be late; use \
+                 SourceOptions::partition_per_split() and call repartition() on the topic's stream",
+                source.endpoint.name
+            )
+        })
     }
 
     pub(crate) fn finish(&mut self) -> Arc<Connectors> {

@@ -8,7 +8,7 @@ mod classic;
 mod compatibility;
 mod join_errors;
 mod leader;
-mod status;
+pub(super) mod status;
 mod streams;
 pub(crate) mod takeover;
 

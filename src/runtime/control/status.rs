@@ -158,7 +158,7 @@ fn next_pending_error(
 const CHANGELOG: &str = "-changelog";
 
 /// Converts the status "Existing topic NAME has different number of partitions: expected N, found M" into an error.
-fn partitions_added_error(detail: &str) -> Option<Error> {
+pub(in crate::runtime) fn partitions_added_error(detail: &str) -> Option<Error> {
     let (_, rest) = detail.split_once("Existing topic ")?;
     let (topic, rest) = rest.split_once(" has different number of partitions: expected ")?;
     let (expected, rest) = rest.split_once(", found ")?;

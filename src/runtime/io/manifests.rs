@@ -9,14 +9,13 @@ use std::{sync::Arc, time::Duration};
 use sha2::{Digest, Sha256};
 
 use super::{
-    cluster_admin::ClusterAdmin,
-    retry::{AUTHORIZATION_ERRORS, AttemptResult, BACKOFF, Failure, POLL},
+    retry::{AUTHORIZATION_ERRORS, AttemptResult, BACKOFF, Failure, POLL, retry_if_missing},
     scan::Scan,
     wake::ThreadWaker,
 };
 use crate::{
     cluster::{
-        self, Admin, Cluster, ErrorClass, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
+        self, Admin, Cluster, ErrorClass, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
         codes::TOPIC_ALREADY_EXISTS,
     },
     config::StreamsConfig,
@@ -34,17 +33,35 @@ pub(in crate::runtime) enum StoredManifest {
     Forbidden,
 }
 
-#[derive(Default)]
+impl StoredManifest {
+    pub(in crate::runtime) fn get(&self) -> Option<&Manifest> {
+        match self {
+            Self::Manifest(manifest) => Some(manifest),
+            Self::Nothing | Self::Forbidden => None,
+        }
+    }
+}
+
 pub(in crate::runtime) struct ManifestReader {
     scan: Option<Scan>,
     current: Option<Manifest>,
+    last_generation: u64,
 }
 
 impl ManifestReader {
+    /// Creates a reader that ignores later generations.
+    pub(in crate::runtime) fn up_to(last_generation: u64) -> Self {
+        Self {
+            scan: None,
+            current: None,
+            last_generation,
+        }
+    }
+
     pub(in crate::runtime) fn read(
         &mut self,
         cluster: &dyn Cluster,
-        admin: &mut ClusterAdmin<'_>,
+        admin: &mut dyn Admin,
         id: &str,
     ) -> AttemptResult<StoredManifest> {
         match self.poll(cluster, admin, id) {
@@ -52,22 +69,28 @@ impl ManifestReader {
                 .current
                 .take()
                 .map_or(StoredManifest::Nothing, StoredManifest::Manifest)),
-            Err(Failure::Fatal(error)) if is_forbidden(&error) => Ok(StoredManifest::Forbidden),
+            Err(failure) if failure.has_code(&AUTHORIZATION_ERRORS) => Ok(StoredManifest::Forbidden),
             Err(failure) => {
                 if matches!(failure, Failure::Retriable(_)) {
-                    *self = Self::default();
+                    *self = Self::up_to(self.last_generation);
                 }
                 Err(failure)
             }
         }
     }
 
-    fn poll(&mut self, cluster: &dyn Cluster, admin: &mut ClusterAdmin<'_>, id: &str) -> AttemptResult {
+    fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, id: &str) -> AttemptResult {
         let topic = manifest::topic(id);
         let scan = match &mut self.scan {
             Some(scan) => scan,
             none => {
-                let bounds = admin.bounds(&topic)?.into_iter().take(1);
+                let mut partitions = admin.partitions(std::slice::from_ref(&topic), REQUEST_TIMEOUT)?;
+                partitions.truncate(1);
+                if partitions.is_empty() {
+                    return Ok(());
+                }
+                let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
+                let bounds = partitions.into_iter().zip(bounds.map_err(retry_if_missing)?);
                 let ranges = bounds.map(|(partition, (first, end))| (partition, first..end));
                 none.insert(Scan::new(cluster, id, ranges.collect())?)
             }
@@ -75,6 +98,7 @@ impl ManifestReader {
         let (current, mut unreadable) = (&mut self.current, None);
         scan.poll(|_, record| {
             match Manifest::decode(record.value.unwrap_or_default()) {
+                Ok(next) if next.generation > self.last_generation => {}
                 Ok(next) if current.as_ref().is_none_or(|last| next.generation > last.generation) => {
                     *current = Some(next);
                 }
@@ -97,11 +121,6 @@ impl ManifestReader {
             }
         })))
     }
-}
-
-fn is_forbidden(error: &Error) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<cluster::ClusterError>());
-    cause.is_some_and(|cause| AUTHORIZATION_ERRORS.contains(&cause.code))
 }
 
 /// A manifest that must be written before any task runs.

@@ -1,6 +1,5 @@
 //! Building blocks for I/O: polled readers and writers of topics, admin requests, retries and scratch files.
 
-pub(crate) mod cluster_admin;
 pub(crate) mod manifests;
 pub(crate) mod positions;
 pub(crate) mod retry;

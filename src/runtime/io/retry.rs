@@ -30,11 +30,31 @@ pub(in crate::runtime) enum Failure {
     Fatal(Error),
 }
 
+impl Failure {
+    /// Returns whether a broker error with one of these codes has caused the failure.
+    pub(in crate::runtime) fn has_code(&self, codes: &[i32]) -> bool {
+        let (Self::Retriable(error) | Self::Fatal(error)) = self else {
+            return false;
+        };
+        let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<ClusterError>());
+        cause.is_some_and(|cause| codes.contains(&cause.code))
+    }
+}
+
 impl From<ClusterError> for Failure {
     fn from(error: ClusterError) -> Self {
         match error.class {
             ErrorClass::Fatal => Self::Fatal(error.into()),
             _ => Self::Retriable(error.into()),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error.kind() {
+            ErrorKind::Retry => Self::Retriable(error),
+            _ => Self::Fatal(error),
         }
     }
 }

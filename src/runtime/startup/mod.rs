@@ -1,25 +1,34 @@
-//! Everything that an instance does before its threads start. An application and the simulator both run it in
-//! [steps](super::startup::steps).
+//! Everything that an instance does before its threads start: [`inspect`] the cluster, [`plan`] the deployment, and
+//! [`apply`] the plan. An application and the simulator both run it in [`steps`].
 
-mod check;
-pub(crate) mod deployment;
+mod apply;
+mod facts;
+pub(crate) mod growth;
 pub(crate) mod history;
-mod output_topics;
-mod protocol;
+mod inspect;
+mod plan;
+pub(crate) mod session;
 pub(crate) mod state_dir;
-pub(crate) mod state_move;
 pub(crate) mod steps;
+#[cfg(test)]
+mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-use check::StartupCheck;
-use protocol::ProtocolChoice;
+use apply::Recorded;
+use facts::Known;
+use history::WarmStart;
+use inspect::{Inspector, protocol::ProtocolChoice, sources};
+pub use plan::DeploymentPlan;
+use plan::{Context, Plan};
+use session::{Session, client_id};
+use steps::Timer;
 
 use super::{
     connect::ConnectorSetup,
     control::takeover::{find_members_by_name, remove_member},
     instance::assembly::stream_threads,
-    io::{cluster_admin::ClusterAdmin, wake::ThreadWaker},
+    io::retry::Failure,
     shared::{
         blueprint::{Blueprint, ErrorHandler},
         coarse_clock::CoarseClock,
@@ -27,24 +36,21 @@ use super::{
         source_counts::SourceCounts,
         state_machine::StateMachine,
     },
-    startup::{
-        deployment::Deployment,
-        history::WarmStart,
-        state_move::{Mode, Reader},
-        steps::Timer,
-    },
 };
 use crate::{
-    cluster::{Admin, Cluster},
+    cluster::{Admin, Cluster, GroupClient, NoopWaker},
     config::StreamsConfig,
     dsl::engine::{
         Topology,
         calls::{CallRuntime, Spawn},
     },
-    error::{Error, ErrorKind, Result},
+    error::{ErrorKind, Result},
     metrics::counters::Metrics,
     state::StateEngine,
 };
+
+/// How long another version is given to join the group after it has recorded its manifest.
+const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 pub(crate) struct Startup {
     pub(crate) config: StreamsConfig,
@@ -61,30 +67,32 @@ pub(crate) struct Startup {
 impl Startup {
     /// Checks and prepares the cluster, and returns what the threads are built from.
     pub(crate) async fn run(mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<Blueprint> {
-        let (topology, config) = (&self.topology, &self.config);
-        let patterns = Arc::new(Patterns::new(topology, &config.application_id)?);
-        let mut check = StartupCheck::new(topology, config.startup_timeout, config.missing_topic_timeout)?;
-        timer.repeat(|now| check.step(admin, now)).await?;
-        timer.repeat(|now| self.connectors.check_adapters(now)).await?;
+        let (patterns, sources) = self.check_setup(timer, admin).await?;
         state_dir::bind_to_cluster(&self.engine, admin)?;
-        let reader = Reader::new(timer, &*self.cluster, admin, config);
-        state_move::growth::run(reader, topology, !self.connectors.is_empty()).await?;
-        let (config, deployment) = self.deploy(timer, admin, &patterns).await?;
-        output_topics::request(topology, admin);
-        timer.repeat(|now| self.connectors.create_topics(admin, now)).await?;
-        self.load_history(timer, admin).await?;
-        let reader = Reader::new(timer, &*self.cluster, admin, &config);
-        let topology = state_move::prepare(reader, self.topology, &self.engine, Mode::Request).await?;
+        self.move_state(timer, admin, false).await?;
+        let cluster = self.cluster.clone();
+        let mut choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;
+        let (config, (plan, recorded)) = loop {
+            let config = choice.configure(&self.config, !patterns.is_empty())?;
+            let deployed = self.deploy(&mut Session::new(timer, &*cluster, admin, &config)?).await;
+            // Choose again: streams groups may have been enabled meanwhile, or another instance may have created the group.
+            match ProtocolChoice::new(timer, &*cluster, &self.config, Duration::ZERO).await {
+                Ok(later) if later.protocol != choice.protocol => choice = later,
+                _ => break (config, deployed?),
+            }
+        };
+        choice.log(&config.application_id);
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
-            state: StateMachine::new(&config.application_id, stream_threads(&topology, &config)),
+            state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),
             config,
-            topology,
-            description: deployment.description(),
-            unrecorded: deployment.unrecorded(),
-            compact_offsets: deployment.compact_offsets(),
-            patterns,
-            cluster: self.cluster,
+            // Kafka Streams must be able to continue from the offsets of an unordered topology.
+            compact_offsets: recorded.reads_compact_offsets && plan.topology.event_time().ordering_slack().is_some(),
+            topology: plan.topology,
+            description: Arc::new(plan.description),
+            unrecorded: recorded.pending,
+            patterns: Arc::new(patterns),
+            cluster,
             engine: self.engine,
             on_error: self.on_error,
             stop: Arc::default(),
@@ -96,93 +104,126 @@ impl Startup {
             views: metrics.registry.views.get_or_init(Arc::default).clone(),
             metrics,
             owners: Arc::default(),
-            sources: Arc::new(SourceCounts::new(check.into_counts())),
+            sources: Arc::new(sources),
             counts: Arc::default(),
         })
     }
 
-    pub(crate) fn client_id(&self) -> String {
-        format!("{}-start", self.config.application_id)
-    }
-
-    /// Chooses the group protocol and prepares the group. Returns the settings with that protocol.
-    async fn deploy(
-        &self,
-        timer: &Timer,
-        admin: &mut dyn Admin,
-        patterns: &Patterns,
-    ) -> Result<(Arc<StreamsConfig>, Deployment)> {
-        let choose = |timeout| ProtocolChoice::new(timer, &*self.cluster, &self.config, timeout);
-        let mut choice = choose(self.config.startup_timeout).await?;
-        loop {
-            let config = Arc::new(self.config.clone().group_protocol(choice.protocol));
-            config.validate_for_given_cluster()?;
-            if !patterns.is_empty() && !config.group.is_classic() {
-                return Err(check::patterns_unsupported());
-            }
-            let deployed = self.deploy_with(timer, admin, &config).await;
-            // Choose again: streams groups may have been enabled meanwhile, or another instance may have created the group.
-            match choose(Duration::ZERO).await {
-                Ok(later) if later.protocol != choice.protocol => choice = later,
-                _ => {
-                    let deployment = deployed?;
-                    choice.log(&config.application_id);
-                    return Ok((config, deployment));
-                }
-            }
-        }
-    }
-
-    async fn deploy_with(
-        &self,
-        timer: &Timer,
-        admin: &mut dyn Admin,
-        config: &Arc<StreamsConfig>,
-    ) -> Result<Deployment> {
-        let (cluster, group_id) = (&self.cluster, &config.application_id);
-        let mut deployment = Deployment::new(&self.topology, config, cluster.clone());
-        let Some(mut groups) = cluster.group_admin(&self.client_id())? else {
-            return Ok(deployment);
+    /// Returns what `run` would do, and writes nothing.
+    pub(crate) async fn dry_run(mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<DeploymentPlan> {
+        self.config.move_dry_run = false;
+        let (patterns, _) = self.check_setup(timer, admin).await?;
+        let state_move = match self.move_state(timer, admin, true).await {
+            Err(error) if error.kind() != ErrorKind::TopologyChanged => return Err(error),
+            verdict => verdict,
         };
-        let mut remover = None;
+        let cluster = self.cluster.clone();
+        let choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;
+        let config = choice.configure(&self.config, !patterns.is_empty())?;
+        let mut session = Session::new(timer, &*cluster, admin, &config)?;
+        let report = |cx: Context<'_>| DeploymentPlan::new(Context { is_dry_run: true, ..cx }, &state_move);
+        self.plan(&mut session, report, |plan| plan.rejections().is_empty())
+            .await
+    }
+
+    /// Checks what no plan can do without: the brokers, the source topics and the adapters.
+    async fn check_setup(&mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<(Patterns, SourceCounts)> {
+        let patterns = Patterns::new(&self.topology, &self.config.application_id)?;
+        let counts = sources::check(timer, admin, &self.topology, &self.config).await?;
+        timer.repeat(|now| self.connectors.check_adapters(now)).await?;
+        Ok((patterns, SourceCounts::new(counts)))
+    }
+
+    async fn move_state(&self, timer: &Timer, admin: &mut dyn Admin, checks_only: bool) -> Result<Option<String>> {
+        let session = Session::new(timer, &*self.cluster, admin, &self.config)?;
+        growth::run(session, &self.topology, !self.connectors.is_empty(), checks_only).await
+    }
+
+    /// Inspects the cluster as far as `planner` needs. A rejection counts only if no other instance has deployed meanwhile.
+    async fn plan<T>(
+        &mut self,
+        session: &mut Session<'_>,
+        planner: impl Fn(Context<'_>) -> Known<T>,
+        is_accepted: fn(&T) -> bool,
+    ) -> Result<T> {
+        let (topology, config, connectors) = (&self.topology, session.config, &self.connectors);
         loop {
-            let groups = groups.as_mut();
-            // A previous process with our `instance_name` would block a new topology until its session times out.
-            if deployment.found_previous_version
-                && remover.is_none()
-                && let Some(name) = &config.group.instance_name
-                && let Ok((members, _)) = find_members_by_name(groups, group_id, name)
+            let mut inspector = Inspector::new(session, topology, &self.engine, &mut self.warm_start).await?;
+            let plan = inspector.evaluate(session, |facts| {
+                planner(Context {
+                    topology,
+                    config,
+                    connectors,
+                    facts,
+                    is_dry_run: false,
+                })
+            });
+            let plan = plan.await?;
+            if is_accepted(&plan)
+                || !session
+                    .retry(async |session| inspector.is_overtaken(session).await)
+                    .await?
             {
-                let group =
-                    remover.insert(cluster.group(&self.client_id(), group_id, Arc::new(ThreadWaker::default()))?);
-                for member in &members {
-                    remove_member(group.as_mut(), member);
-                }
-            }
-            match deployment.step(ClusterAdmin { groups, topics: admin }, timer.now())? {
-                Some(backoff) => timer.pause(backoff).await,
-                None if deployment.take_key_check() => {
-                    let reader = Reader::new(timer, &**cluster, admin, config);
-                    state_move::prepare(reader, self.topology.clone(), &self.engine, Mode::Check).await?;
-                }
-                None => return Ok(deployment),
+                return Ok(plan);
             }
         }
     }
 
-    /// Loads the history of a warm start, or waits until another instance has loaded it.
-    async fn load_history(&mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<()> {
-        if self.warm_start.is_done() {
-            return Ok(());
+    /// Plans until a plan is rejected or completely applied.
+    async fn deploy(&mut self, session: &mut Session<'_>) -> Result<(Plan, Recorded)> {
+        let (mut waits_since, mut fails_since, mut has_awaited_join, mut remover) = (None, None, false, None);
+        loop {
+            let mut plan = self
+                .plan(session, plan::plan, |plan| plan.rejections.is_empty())
+                .await?;
+            plan.rejection().map_or(Ok(()), Err)?;
+            if let Some((error, timeout)) = plan.wait.take() {
+                if waits_since.is_none() {
+                    tracing::warn!("waiting up to {timeout:?}: {}", error.message());
+                }
+                if remover.is_none() && !session.config.group.is_classic() {
+                    remover = remove_predecessor(session);
+                }
+                session.back_off(&mut waits_since, timeout, error).await?;
+                continue;
+            }
+            if plan.assumes_no_other_version && !std::mem::replace(&mut has_awaited_join, true) {
+                session.timer.pause(JOIN_GRACE_PERIOD).await;
+                continue;
+            }
+            plan.changes.iter().for_each(|change| tracing::info!("{change}"));
+            plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            match apply::apply(
+                session,
+                &plan,
+                &self.cluster,
+                &mut self.connectors,
+                &mut self.warm_start,
+            )
+            .await
+            {
+                Ok(recorded) => return Ok((plan, recorded)),
+                Err(Failure::Fatal(error)) => return Err(error),
+                Err(failure) => {
+                    session
+                        .back_off(&mut fails_since, session.config.startup_timeout, failure.into())
+                        .await?
+                }
+            }
+            has_awaited_join = false;
         }
-        let Some(mut groups) = self.cluster.group_admin(&self.client_id())? else {
-            let message = "history_before needs a cluster that implements Cluster::group_admin";
-            return Err(Error::new(ErrorKind::Configuration, message));
-        };
-        let step = |now| {
-            let groups = groups.as_mut();
-            self.warm_start.step(ClusterAdmin { groups, topics: admin }, now)
-        };
-        timer.repeat(step).await
     }
+}
+
+/// Removes the members of a previous process with our `instance_name`, which would block a new topology until their
+/// sessions time out. Returns the client that sends the requests.
+fn remove_predecessor(session: &mut Session<'_>) -> Option<Box<dyn GroupClient>> {
+    let (config, id) = (session.config, &session.config.application_id);
+    let (members, _) = find_members_by_name(session.groups().ok()?, id, config.group.instance_name.as_ref()?).ok()?;
+    let mut client = session
+        .cluster
+        .group(&client_id(config), id, Arc::new(NoopWaker))
+        .ok()?;
+    members.iter().for_each(|member| remove_member(client.as_mut(), member));
+    Some(client)
 }

@@ -23,10 +23,7 @@ use crate::{
             transport::{Connection, Delivery, Message, Network},
         },
     },
-    runtime::startup::{
-        state_move::{Reader, growth},
-        steps::Steps,
-    },
+    runtime::startup::{growth, state_move::Reader, steps::Steps},
     testing::{
         checks::error_text,
         instance::{Instance, local_time},

@@ -177,7 +177,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl StateUpdater {
     pub(in crate::runtime) fn new(
-        b: &Blueprint,
+        b: &Arc<Blueprint>,
         client_id: &str,
         waker: Arc<dyn Waker>,
         positions: Option<Arc<Positions>>,

@@ -1,12 +1,14 @@
 //! Periodic topic maintenance. It runs on the state updater's thread, where waiting for brokers delays neither
 //! heartbeats nor processing.
 
+mod manifest;
 mod partitions;
 mod purge;
 mod replicas;
 
 use std::{sync::Arc, time::Duration};
 
+use manifest::LateManifest;
 use partitions::PartitionCountRefresh;
 use purge::Purge;
 pub(crate) use purge::PurgeableOffsets;
@@ -15,7 +17,7 @@ use replicas::ReplicationCheck;
 use super::updater::earlier_wakeup;
 use crate::{
     cluster::Admin,
-    runtime::{Next, io::manifests::ManifestWriter, shared::blueprint::Blueprint},
+    runtime::{Next, shared::blueprint::Blueprint},
 };
 
 /// The timeout is short, because a request blocks restoration.
@@ -49,16 +51,16 @@ pub(crate) struct Upkeep {
     purge: Purge,
     partitions: PartitionCountRefresh,
     replicas: ReplicationCheck,
-    manifest: Option<ManifestWriter>,
+    manifest: Option<LateManifest>,
 }
 
 impl Upkeep {
-    pub(in crate::runtime) fn new(b: &Blueprint, processed: Arc<PurgeableOffsets>) -> Self {
+    pub(in crate::runtime) fn new(b: &Arc<Blueprint>, processed: Arc<PurgeableOffsets>) -> Self {
         Self {
             purge: Purge::new(processed, b.config.repartition_purge_interval),
             partitions: PartitionCountRefresh::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
             replicas: ReplicationCheck::new(&b.topology, &b.config.application_id),
-            manifest: (b.unrecorded.as_ref()).map(|manifest| ManifestWriter::new(&b.cluster, &b.config, manifest, 0)),
+            manifest: LateManifest::new(b),
         }
     }
 

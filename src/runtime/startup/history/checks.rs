@@ -3,6 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::runtime::startup::{
+    facts::has_processed,
+    session::{Session, tails},
+};
 use crate::{
     cluster::{Cluster, Isolation, TopicInfo},
     config::StreamsConfig,
@@ -11,7 +15,6 @@ use crate::{
     runtime::{
         REQUEST_TIMEOUT,
         io::{
-            cluster_admin::ClusterAdmin,
             manifests::create_topic,
             positions::create_positions_topic,
             retry::{AttemptResult, Failure, retry_if_missing},
@@ -19,7 +22,6 @@ use crate::{
             writer::SourceRecord,
         },
         restore::history::{gap_error, history_covers_deleted},
-        startup::deployment::has_processed,
     },
     task::partition_of,
 };
@@ -30,7 +32,7 @@ const RESET_ADVICE: &str = "run `millstream reset`, which also deletes what has 
 
 /// Checks that the source topic has all records from the cut-over on. Returns its partition count.
 pub(super) fn check_source_is_complete(
-    admin: &mut ClusterAdmin<'_>,
+    session: &mut Session<'_>,
     source: &str,
     cut_over: i64,
     wall_ms: i64,
@@ -42,10 +44,10 @@ pub(super) fn check_source_is_complete(
             "give history_before a time before the export, in milliseconds since the epoch",
         )));
     }
-    let bounds = admin.bounds(source)?;
-    for (partition, (first, _)) in bounds.iter().filter(|(_, (first, _))| *first > 0) {
-        if !history_covers_deleted(admin.topics, partition, cut_over, wall_ms)? {
-            return Err(Failure::Fatal(gap_error(partition, *first, cut_over)));
+    let bounds = session.bounds(&[source.to_owned()], Isolation::ReadUncommitted)?;
+    for (partition, range) in bounds.iter().filter(|(_, range)| range.start > 0) {
+        if !history_covers_deleted(session.admin, partition, cut_over, wall_ms)? {
+            return Err(Failure::Fatal(gap_error(partition, range.start, cut_over)));
         }
     }
     match bounds.len() {
@@ -59,12 +61,11 @@ pub(super) fn check_source_is_complete(
 
 /// Creates the history and positions topics. If the load `has_begun`, the history topic must already exist.
 pub(super) fn create_topics(
-    admin: &mut ClusterAdmin<'_>,
-    config: &StreamsConfig,
+    session: &mut Session<'_>,
     (topic, partitions): (&str, i32),
     has_begun: bool,
 ) -> AttemptResult {
-    let found = admin.topics.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
+    let found = session.admin.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
     match found.first() {
         Some((_, count)) if *count != partitions => {
             let message = format!("the topic has {partitions} partitions, but {topic} has {count}");
@@ -81,20 +82,20 @@ pub(super) fn create_topics(
     let info = TopicInfo {
         name: topic.to_owned(),
         partitions,
-        replication_factor: config.replication_factor.unwrap_or(-1),
+        replication_factor: session.config.replication_factor.unwrap_or(-1),
         // Unlimited retention, as for a repartition topic. Otherwise the old timestamps would expire the records.
         configs: InternalTopic::repartition(topic, None).config,
     };
-    create_topic(admin.topics, info)?;
-    Ok(create_positions_topic(admin.topics, config)?)
+    create_topic(session.admin, info)?;
+    Ok(create_positions_topic(session.admin, session.config)?)
 }
 
 /// Checks, before a load starts, that the application has neither loaded history nor processed input.
-pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_id: &str, topic: &str) -> AttemptResult {
-    let bounds = admin.bounds(topic).map_err(retry_if_missing)?;
-    let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
+pub(super) fn check_no_earlier_input(session: &mut Session<'_>, topic: &str) -> AttemptResult {
+    let bounds = session.bounds(&[topic.to_owned()], Isolation::ReadUncommitted)?;
+    let message = if bounds.values().any(|range| range.end > 0) {
         format!("{topic} has records, but their position is lost")
-    } else if has_processed(&admin.committed(application_id)?) {
+    } else if has_processed(session.committed(&session.config.application_id)?.values()) {
         "the application has already processed input".to_owned()
     } else {
         return Ok(());
@@ -107,46 +108,22 @@ pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_i
 /// A sample of the source topic's recent keys, with their partitions. It reveals how the live producers partition.
 #[derive(Default)]
 pub(super) struct KeySample {
-    scan: Option<Scan>,
-    is_taken: bool,
     partitions: i32,
     keys: BTreeMap<Vec<u8>, i32>,
 }
 
 impl KeySample {
-    pub(super) fn take(
-        &mut self,
-        cluster: &dyn Cluster,
-        admin: &mut ClusterAdmin<'_>,
-        id: &str,
-        source: &str,
-    ) -> AttemptResult {
-        if self.is_taken {
-            return Ok(());
-        }
-        let mut scan = match self.scan.take() {
-            Some(scan) => scan,
-            None => {
-                let partitions = admin.topics.partitions(&[source.to_owned()], REQUEST_TIMEOUT)?;
-                let bounds = admin
-                    .topics
-                    .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
-                self.partitions = partitions.len() as i32;
-                let recent = bounds
-                    .into_iter()
-                    .map(|(first, end)| first.max(end - SAMPLE_RECORDS)..end);
-                Scan::new(cluster, id, partitions.into_iter().zip(recent).collect())?
-            }
-        };
-        let polled = scan.poll(|partition, record| {
-            self.keys.extend(record.key.map(|key| (key.to_vec(), partition)));
-            true
+    pub(super) async fn take(session: &mut Session<'_>, source: &str) -> AttemptResult<Self> {
+        let ranges = tails(
+            session.bounds(&[source.to_owned()], Isolation::ReadCommitted)?,
+            SAMPLE_RECORDS,
+        );
+        let (partitions, mut keys) = (ranges.len() as i32, BTreeMap::new());
+        let read = session.read(&ranges, Isolation::ReadCommitted, |index, record| {
+            keys.extend(record.key.map(|key| (key.to_vec(), ranges[index].0.partition)));
+            Ok(())
         });
-        if matches!(polled, Err(Failure::Pending(_) | Failure::Unfinished(_))) {
-            self.scan = Some(scan);
-        }
-        self.is_taken = polled.is_ok();
-        polled
+        read.await.map(|()| Self { partitions, keys })
     }
 
     /// Fails if the `history` records would put keys into other partitions than the live producers do.

@@ -11,6 +11,7 @@ use super::{
     batches::{Batches, Position},
     checks::{self, KeySample},
 };
+use crate::runtime::startup::session::{Session, poll_to_completion};
 use crate::{
     clock::Now,
     cluster::{Cluster, Isolation, NoopWaker},
@@ -18,7 +19,6 @@ use crate::{
     dsl::{engine::Topology, topology::HistoryPlan},
     error::{Error, ErrorKind, Result},
     runtime::io::{
-        cluster_admin::ClusterAdmin,
         positions::PositionReader,
         retry::{AttemptResult, Failure},
         writer::SourceWriter,
@@ -53,7 +53,7 @@ pub(super) struct Loader {
     topology: Topology,
     config: Arc<StreamsConfig>,
     cluster: Arc<dyn Cluster>,
-    source: Arc<str>,
+    pub(super) source: Arc<str>,
     topic: String,
     cut_over: i64,
     /// The partition count, once the topics have been checked and created.
@@ -102,11 +102,34 @@ impl Loader {
         }
     }
 
+    /// Returns whether anything is left to load. Fails if the history and its topic would not fit together.
+    pub(super) async fn inspect(&mut self, session: &mut Session<'_>) -> AttemptResult<bool> {
+        let poll = || {
+            self.positions
+                .poll(session.cluster, session.admin, Isolation::ReadCommitted)
+        };
+        poll_to_completion(session.timer, self.config.startup_timeout, poll).await?;
+        if self.stored_position()?.is_some_and(|position| position.is_complete) {
+            return Ok(false);
+        }
+        if self.history.is_some() {
+            checks::check_source_is_complete(session, &self.source, self.cut_over, session.timer.now().wall_ms)?;
+            if self.topology.keeps_state_by_partition(&self.source) {
+                self.sample = KeySample::take(session, &self.source).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn error(&self, cause: Error) -> Error {
+        cause.after(&format!("the history of the topic {} cannot be loaded", self.source))
+    }
+
     /// Returns `None` once the history is complete, or else the backoff before the next step.
-    pub(super) fn step(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
+    pub(super) fn step(&mut self, session: &mut Session<'_>, now: Now) -> Result<Option<Duration>> {
         let is_watching = matches!(self.stage, Stage::Watch);
         let in_time = now.elapsed < *self.waiting_since.get_or_insert(now.elapsed) + self.config.startup_timeout;
-        let backoff = match self.attempt(admin, now) {
+        let backoff = match self.attempt(session, now) {
             Ok(()) => Duration::ZERO,
             Err(Failure::Unfinished(backoff)) => backoff,
             Err(Failure::Pending(_)) if in_time => return Ok(Some(POLL)),
@@ -119,19 +142,19 @@ impl Loader {
                 BACKOFF
             }
             Err(Failure::Pending(error) | Failure::Retriable(error) | Failure::Fatal(error)) => {
-                return Err(error.after(&format!("the history of the topic {} cannot be loaded", self.source)));
+                return Err(self.error(error));
             }
         };
         self.waiting_since = None;
         Ok((!matches!(self.stage, Stage::Done)).then_some(backoff))
     }
 
-    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult {
+    fn attempt(&mut self, session: &mut Session<'_>, now: Now) -> AttemptResult {
         let no_records = VecDeque::new();
         let batch = self.batches.as_ref().map_or(&no_records, |batches| &batches.batch);
         match &mut self.stage {
-            Stage::Watch => return self.watch(admin, now),
-            Stage::Claim(writer) => writer.claim(&*self.cluster, admin.topics, &mut self.positions)?,
+            Stage::Watch => return self.watch(session, now),
+            Stage::Claim(writer) => writer.claim(&*self.cluster, session.admin, &mut self.positions)?,
             Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode(), &[])?,
             Stage::Commit(writer, end) => writer.commit(batch, &end.encode(), &[])?,
             Stage::Read(..) | Stage::Done => {}
@@ -141,7 +164,7 @@ impl Loader {
                 Some(position) if position.is_complete => Stage::Done,
                 Some(position) => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
                 None => {
-                    checks::check_no_earlier_input(admin, &self.config.application_id, &self.topic)?;
+                    checks::check_no_earlier_input(session, &self.topic)?;
                     Stage::CommitPosition(writer, Position::start(self.cut_over))
                 }
             },
@@ -176,10 +199,10 @@ impl Loader {
         SourceWriter::new(&*self.cluster, &self.config, &self.source, &self.topic, waker).map(Stage::Claim)
     }
 
-    fn watch(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult {
+    fn watch(&mut self, session: &mut Session<'_>, now: Now) -> AttemptResult {
         let before = self.positions.last.as_ref().map(|(offset, _)| *offset);
         self.positions
-            .poll(&*self.cluster, admin.topics, Isolation::ReadCommitted)?;
+            .poll(&*self.cluster, session.admin, Isolation::ReadCommitted)?;
         let (stored, offset) = (
             self.stored_position()?,
             self.positions.last.as_ref().map(|(offset, _)| *offset),
@@ -217,20 +240,16 @@ impl Loader {
         }
         match self.partitions {
             // Preparation takes time, so the next step reads the position again before it claims the load.
-            None => self.partitions = Some(self.prepare(admin, stored.is_some(), now)?),
+            None => self.partitions = Some(self.prepare(session, stored.is_some(), now)?),
             Some(_) => self.stage = self.claim()?,
         }
         Ok(())
     }
 
     /// Checks the source topic and creates the topics of the load. Returns the partition count.
-    fn prepare(&mut self, admin: &mut ClusterAdmin<'_>, has_begun: bool, now: Now) -> AttemptResult<i32> {
-        if self.topology.keeps_state_by_partition(&self.source) {
-            self.sample
-                .take(&*self.cluster, admin, &self.config.application_id, &self.source)?;
-        }
-        let partitions = checks::check_source_is_complete(admin, &self.source, self.cut_over, now.wall_ms)?;
-        checks::create_topics(admin, &self.config, (&self.topic, partitions), has_begun)?;
+    fn prepare(&mut self, session: &mut Session<'_>, has_begun: bool, now: Now) -> AttemptResult<i32> {
+        let partitions = checks::check_source_is_complete(session, &self.source, self.cut_over, now.wall_ms)?;
+        checks::create_topics(session, (&self.topic, partitions), has_begun)?;
         Ok(partitions)
     }
 

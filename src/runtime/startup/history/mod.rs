@@ -12,13 +12,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use loader::Loader;
 
+use crate::runtime::io::retry::{AttemptResult, Failure};
+use crate::runtime::startup::{facts::UnloadedHistories, session::Session};
 use crate::{
     clock::Now,
     cluster::{Cluster, Isolation},
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
-    runtime::io::{cluster_admin::ClusterAdmin, writer::SourceRecord},
+    runtime::io::writer::SourceRecord,
 };
 
 /// The records of a history, in load order. An item of `Ok(None)` means that the next record is not ready yet.
@@ -29,6 +31,7 @@ pub(crate) type History = Box<dyn FnOnce(i32) -> Result<Records> + Send>;
 pub(crate) type Histories = BTreeMap<String, History>;
 
 /// Loads the histories one after another, or waits while another instance loads them.
+#[derive(Default)]
 pub(crate) struct WarmStart(Vec<Loader>);
 
 impl WarmStart {
@@ -49,21 +52,26 @@ impl WarmStart {
             let history = histories.remove(&**topic);
             Loader::new(topology, config, cluster, (topic, history), batch_rows)
         };
-        Ok(Self(plan.topics.iter().rev().map(loader).collect()))
+        Ok(Self(plan.topics.iter().map(loader).collect()))
     }
 
-    /// Returns `None` once all history is in its topics, or else the backoff before the next step.
-    pub(crate) fn step(&mut self, mut admin: ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
-        while let Some(loader) = self.0.last_mut() {
-            if let Some(backoff) = loader.step(&mut admin, now)? {
-                return Ok(Some(backoff));
-            }
-            self.0.pop();
+    pub(super) async fn inspect(&mut self, session: &mut Session<'_>) -> AttemptResult<UnloadedHistories> {
+        let mut unloaded = Vec::new();
+        for loader in &mut self.0 {
+            let verdict = match loader.inspect(session).await {
+                Err(Failure::Fatal(error)) => Some(Err(loader.error(error))),
+                is_unloaded => is_unloaded?.then_some(Ok(())),
+            };
+            unloaded.extend(verdict.map(|verdict| (loader.source.to_string(), verdict)));
         }
-        Ok(None)
+        Ok(unloaded)
     }
 
-    pub(crate) fn is_done(&self) -> bool {
-        self.0.is_empty()
+    /// Returns once all history of a source topic is in Kafka.
+    pub(super) async fn load(&mut self, session: &mut Session<'_>, topic: &str) -> Result<()> {
+        for mut loader in self.0.extract_if(.., |loader| *loader.source == *topic) {
+            session.timer.repeat(|now| loader.step(session, now)).await?;
+        }
+        Ok(())
     }
 }

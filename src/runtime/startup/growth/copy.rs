@@ -14,12 +14,11 @@ use crate::{
     cluster::{Isolation, NoopWaker, OffsetToCommit},
     runtime::{
         io::{
-            cluster_admin::BATCH_OFFSETS,
             positions::PositionReader,
             retry::{AttemptResult, pending},
             writer::{SourceRecord, SourceWriter},
         },
-        startup::state_move::reader::Reader,
+        startup::session::{BATCH_OFFSETS, Session},
     },
     state::{ChangelogFormat, StoreKind},
     task::retention_tombstone_key,
@@ -48,27 +47,23 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Reads the stored progress without waiting for open transactions, so it can miss the last commit.
-    pub(super) async fn read(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
-        Self::read_to(reader, Isolation::ReadCommitted).await
+    pub(super) async fn read(session: &mut Session<'_>) -> AttemptResult<Option<Self>> {
+        Self::read_to(session, Isolation::ReadCommitted).await
     }
 
     /// Reads the stored progress after open transactions have completed.
-    pub(super) async fn read_latest(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
-        let topic = crate::dsl::topology::HistoryPlan::positions_topic(&reader.config.application_id);
-        match reader
-            .bounds(&[topic], Isolation::ReadUncommitted)
-            .map_err(super::failure)?
-            .is_empty()
-        {
+    pub(super) async fn read_latest(session: &mut Session<'_>) -> AttemptResult<Option<Self>> {
+        let topic = crate::dsl::topology::HistoryPlan::positions_topic(&session.config.application_id);
+        match session.bounds(&[topic], Isolation::ReadUncommitted)?.is_empty() {
             true => Ok(None),
-            false => Self::read_to(reader, Isolation::ReadUncommitted).await,
+            false => Self::read_to(session, Isolation::ReadUncommitted).await,
         }
     }
 
-    async fn read_to(reader: &mut Reader<'_>, end: Isolation) -> AttemptResult<Option<Self>> {
-        let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
-        poll_to_completion(reader.timer, reader.config.startup_timeout, || {
-            positions.poll(reader.cluster, reader.admin, end)
+    async fn read_to(session: &mut Session<'_>, end: Isolation) -> AttemptResult<Option<Self>> {
+        let mut positions = PositionReader::new(&session.config.application_id, SOURCE);
+        poll_to_completion(session.timer, session.config.startup_timeout, || {
+            positions.poll(session.cluster, session.admin, end)
         })
         .await?;
         Self::last_of(&positions)
@@ -109,11 +104,11 @@ pub(super) struct Writer {
 impl Writer {
     /// Fences other instances, and continues from their last commit.
     pub(super) async fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> AttemptResult<Self> {
-        let reader = &mut mover.reader;
-        let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
-        let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic, Arc::new(NoopWaker))?;
-        poll_to_completion(reader.timer, reader.config.startup_timeout, || {
-            writer.claim(reader.cluster, reader.admin, &mut positions)
+        let session = &mut mover.session;
+        let mut positions = PositionReader::new(&session.config.application_id, SOURCE);
+        let mut writer = SourceWriter::new(session.cluster, session.config, SOURCE, topic, Arc::new(NoopWaker))?;
+        poll_to_completion(session.timer, session.config.startup_timeout, || {
+            writer.claim(session.cluster, session.admin, &mut positions)
         })
         .await?;
         let progress = Progress::last_of(&positions)?.unwrap_or_else(|| Progress {
@@ -135,17 +130,17 @@ impl Writer {
         // Commit the progress before any batch. Otherwise an aborted first batch would leave records without a progress
         // record, which looks as if this application had already run.
         if positions.last.is_none() {
-            writer.commit(reader, &[]).await?;
+            writer.commit(session, &[]).await?;
         }
         Ok(writer)
     }
 
-    async fn commit(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
+    async fn commit(&mut self, session: &Session<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         if !self.writer.is_reusable() {
             return Err(pending("a request of the last transaction may still be in flight"));
         }
         let position = serde_json::to_vec(&self.progress).unwrap_or_default();
-        poll_to_completion(reader.timer, reader.config.startup_timeout, || {
+        poll_to_completion(session.timer, session.config.startup_timeout, || {
             self.writer.commit(&self.batch, &position, offsets)
         })
         .await?;
@@ -164,16 +159,16 @@ impl Writer {
         self.batch.push_back(record);
     }
 
-    async fn advance(&mut self, reader: &Reader<'_>, next: (usize, usize, i64)) -> AttemptResult {
+    async fn advance(&mut self, session: &Session<'_>, next: (usize, usize, i64)) -> AttemptResult {
         self.progress.next = next;
         match self.batch.len() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES {
-            true => self.commit(reader, &[]).await,
+            true => self.commit(session, &[]).await,
             false => Ok(()),
         }
     }
 
     /// Copies the remaining records of `store`, whose position in the plan is `index`.
-    pub(super) async fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> AttemptResult {
+    pub(super) async fn copy(mut self, session: &mut Session<'_>, index: usize, store: &Store) -> AttemptResult {
         let (current, first, offset) = self.progress.next;
         if current > index {
             return Ok(());
@@ -185,37 +180,37 @@ impl Writer {
         ) {
             // The copies keep their old timestamps, so retention could delete their segment immediately. A tombstone
             // with the current time prevents that.
-            let now = reader.timer.now().wall_ms;
+            let now = session.timer.now().wall_ms;
             let guards =
                 (0..store.plan.growth.new).map(|n| SourceRecord::new(n, retention_tombstone_key(now), None, now));
             self.batch.extend(guards);
         }
         let start = |n: usize| if n == first { offset } else { 0 };
         for (n, (partition, _)) in store.partitions.iter().enumerate().skip(first) {
-            read(reader, (partition, start(n)), "copying", async |reader, record| {
+            read(session, (partition, start(n)), "copying", async |session, record| {
                 store.convert(partition.partition, record, |copy| self.push(store, copy))?;
-                self.advance(reader, (index, n, record.offset + 1)).await
+                self.advance(session, (index, n, record.offset + 1)).await
             })
             .await?;
         }
         let n = store.partitions.len();
         for (next, row) in (1..).zip(&store.derived).skip(start(n) as usize) {
             self.push(store, row.clone());
-            self.advance(reader, (index, n, next)).await?;
+            self.advance(session, (index, n, next)).await?;
         }
         (self.progress.next, self.progress.written) = ((index + 1, 0, 0), Vec::new());
-        self.commit(reader, &[]).await
+        self.commit(session, &[]).await
     }
 
-    pub(super) async fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
+    pub(super) async fn finish(&mut self, session: &Session<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         // Commit `is_verified` before any offsets. After a crash, the next instance then skips its check of the group's
         // offsets, which an open transaction would block.
         self.progress.is_verified = true;
-        self.commit(reader, &[]).await?;
+        self.commit(session, &[]).await?;
         let mut batches = offsets.chunks(BATCH_OFFSETS).peekable();
         while let Some(offsets) = batches.next() {
             self.progress.is_done = batches.peek().is_none();
-            self.commit(reader, offsets).await?;
+            self.commit(session, offsets).await?;
         }
         Ok(())
     }

@@ -4,13 +4,13 @@
 //! new group uses the streams protocol if the brokers support it. The group coordinator supplies both facts, so
 //! instances that start together make the same choice.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use super::steps::Timer;
 use crate::{
     cluster::{self, Cluster, ErrorClass, GroupKind, codes::UNSUPPORTED_VERSION},
     config::{GroupProtocol, StreamsConfig},
-    error::Result,
+    error::{Error, ErrorKind, Result},
+    runtime::startup::steps::Timer,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,6 +42,18 @@ impl ProtocolChoice {
                 found => return Ok(found?),
             }
         }
+    }
+
+    /// Returns the settings with this protocol, if it supports them and the topology.
+    pub(crate) fn configure(&self, config: &StreamsConfig, has_patterns: bool) -> Result<Arc<StreamsConfig>> {
+        let config = config.clone().group_protocol(self.protocol);
+        config.validate_for_given_cluster()?;
+        if has_patterns && !config.group.is_classic() {
+            let message = "a source reads topics by a pattern, which streams groups do not support: choose \
+                group_protocol(GroupProtocol::Classic), or name the topics";
+            return Err(Error::new(ErrorKind::Topology, message));
+        }
+        Ok(Arc::new(config))
     }
 
     pub(crate) fn log(&self, group: &str) {

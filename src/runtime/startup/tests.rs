@@ -1,6 +1,6 @@
 //! Interleaves the start-up of two instances.
 
-use super::*;
+use super::deployment::*;
 use crate::{
     client::ClusterExt,
     cluster::{OffsetToCommit, TopicPartition, memory::MemoryCluster},

@@ -22,7 +22,7 @@ use crate::{
             scan::Scan,
             writer::SourceRecord,
         },
-        startup::state_move::reader::Reader,
+        startup::session::Session,
     },
     state::{ChangelogFormat, ChangelogRecord, Headers, LiveRows, StoreKind, TaskDatabase, is_reload_marker, unstaged},
     task::partition_of,
@@ -54,21 +54,21 @@ pub(super) struct Store {
 
 /// Passes the committed records of a partition to `f`, starting at offset `from`. `step` is only used for logging.
 pub(super) async fn read(
-    reader: &mut Reader<'_>,
+    session: &mut Session<'_>,
     (partition, from): (&TopicPartition, i64),
     step: &str,
-    mut f: impl AsyncFnMut(&Reader<'_>, &ChangelogRecord<'_>) -> AttemptResult,
+    mut f: impl AsyncFnMut(&Session<'_>, &ChangelogRecord<'_>) -> AttemptResult,
 ) -> AttemptResult {
-    let bounds = reader.admin.offsets(
+    let bounds = session.admin.offsets(
         std::slice::from_ref(partition),
         Isolation::ReadUncommitted,
         REQUEST_TIMEOUT,
     );
     let (first, end) = bounds.map_err(retry_if_missing)?.pop().unwrap_or_default();
     let range = vec![(partition.clone(), first.max(from)..end)];
-    let mut scan = Scan::new(reader.cluster, &reader.config.application_id, range)?;
+    let mut scan = Scan::new(session.cluster, &session.config.application_id, range)?;
     let (headers, mut count) = (Headers::new(), 0);
-    while let Some(batch) = reader.next_batch(&mut scan).await? {
+    while let Some(batch) = session.next_batch(&mut scan).await? {
         for record in batch.records() {
             let RawRecord {
                 value,
@@ -94,7 +94,7 @@ pub(super) async fn read(
                 offset,
                 headers: Some(&headers),
             };
-            f(reader, &record).await?;
+            f(session, &record).await?;
         }
     }
     Ok(())
@@ -201,14 +201,14 @@ impl Store {
     /// Otherwise an LRU store would regain evicted rows, and a buffer's tombstones would not match its renumbered rows.
     async fn live_offsets(
         &self,
-        reader: &mut Reader<'_>,
+        session: &mut Session<'_>,
         partition: &TopicPartition,
     ) -> AttemptResult<Option<BTreeSet<i64>>> {
         if !matches!(self.plan.spec.kind, StoreKind::Lru { .. } | StoreKind::RecordBuffer) {
             return Ok(None);
         }
         let mut rows = LiveRows::unbounded(self.plan.spec.kind.clone());
-        read(reader, (partition, 0), "checking", async |_, record| {
+        read(session, (partition, 0), "checking", async |_, record| {
             rows.apply(record, record.key, Some(record.offset));
             Ok(())
         })
@@ -217,11 +217,11 @@ impl Store {
     }
 
     /// Checks that every row can move, and describes the move.
-    pub(super) async fn check_rows(&mut self, reader: &mut Reader<'_>) -> AttemptResult<String> {
+    pub(super) async fn check_rows(&mut self, session: &mut Session<'_>) -> AttemptResult<String> {
         let (kind, growth, wall_ms) = (
             self.plan.spec.kind.clone(),
             self.plan.growth,
-            reader.timer.now().wall_ms,
+            session.timer.now().wall_ms,
         );
         let mut digest = Digest::new(&kind, DigestScope::default());
         let (mut records, mut bytes) = (vec![0; growth.new as usize], 0);
@@ -231,7 +231,7 @@ impl Store {
             digest.add(copy);
             digest.limit();
         };
-        let partitions = reader
+        let partitions = session
             .admin
             .partitions(std::slice::from_ref(&self.source), REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
@@ -242,10 +242,10 @@ impl Store {
         }
         for partition in partitions {
             self.partitions
-                .push((partition.clone(), self.live_offsets(reader, &partition).await?));
+                .push((partition.clone(), self.live_offsets(session, &partition).await?));
             // An earlier change of the key encoding leaves misplaced records. Those that a tombstone deleted are fine.
             let mut misplaced = LiveRows::unbounded(kind.clone());
-            read(reader, (&partition, 0), "checking", async |_, record| {
+            read(session, (&partition, 0), "checking", async |_, record| {
                 let is_placed = self.convert(partition.partition, record, |copy| add(&copy))?;
                 self.plan.rows.observe(partition.partition, record.key, record.value);
                 misplaced.apply(record, misplaced.key_in(record.key), (!is_placed).then_some(()));
@@ -287,12 +287,12 @@ impl Store {
     }
 
     /// Reads the new changelog, and compares its rows with those that `check_rows` found.
-    pub(super) async fn verify(&self, reader: &mut Reader<'_>) -> AttemptResult {
+    pub(super) async fn verify(&self, session: &mut Session<'_>) -> AttemptResult {
         let (scope, expected) = self.expected;
         let mut digest = Digest::new(&self.plan.spec.kind, scope);
         for n in 0..self.plan.growth.new {
             read(
-                reader,
+                session,
                 (&TopicPartition::new(&*self.target, n), 0),
                 "verifying",
                 async |_, record| {

@@ -10,7 +10,6 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use super::reader::{Offsets, Reader};
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
@@ -18,8 +17,15 @@ use crate::{
         topology::{KeyRoute, StoreKeys},
     },
     error::Result,
-    restore::{Finding, PlacementScan},
-    runtime::shared::topology::{external_names, internal_names},
+    restore::{Finding, PlacementScan, keys::keyed_stores},
+    runtime::{
+        io::retry::AttemptResult,
+        shared::topology::{external_names, internal_names},
+        startup::{
+            facts::KeySamples,
+            session::{Bounds, Offsets, Session, count_in, partitions_of, tails},
+        },
+    },
     task::{has_checked_keys, order::is_marker, partition_of},
 };
 
@@ -37,7 +43,7 @@ pub(super) struct PlacementSurvey<'a> {
     /// The logged stores whose rows are placed by a repartition topic, each with the name of its changelog.
     stores: &'a [(StoreKeys, String)],
     /// The offset ranges of the inputs and the changelogs.
-    bounds: BTreeMap<TopicPartition, Range<i64>>,
+    bounds: Bounds,
     committed: &'a Offsets,
 }
 
@@ -88,12 +94,12 @@ impl<'a> PlacementSurvey<'a> {
         subtopology: &'a Subtopology,
         stores: &'a [(StoreKeys, String)],
         committed: &'a Offsets,
-        reader: &mut Reader<'_>,
-    ) -> Result<Self> {
-        let inputs: Vec<String> = internal_names(&subtopology.sources, &reader.config.application_id).collect();
+        session: &mut Session<'_>,
+    ) -> AttemptResult<Self> {
+        let inputs: Vec<String> = internal_names(&subtopology.sources, &session.config.application_id).collect();
         let changelogs = Vec::from_iter(stores.iter().map(|(_, changelog)| changelog.clone()));
-        let mut bounds = reader.bounds(&inputs, reader.config.isolation())?;
-        bounds.append(&mut reader.bounds(&changelogs, Isolation::ReadCommitted)?);
+        let mut bounds = session.bounds(&inputs, session.config.isolation())?;
+        bounds.append(&mut session.bounds(&changelogs, Isolation::ReadCommitted)?);
         Ok(Self {
             topology,
             subtopology,
@@ -104,11 +110,11 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     /// Scans for misplaced rows and records. Skips the partitions of checked tasks unless `with_checked` is set.
-    pub(super) async fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
+    pub(super) async fn take(&self, session: &mut Session<'_>, with_checked: bool) -> AttemptResult<Findings> {
         let mut findings = Findings::default();
         let routes = self
             .topology
-            .input_routes(self.subtopology, &reader.config.application_id);
+            .input_routes(self.subtopology, &session.config.application_id);
         let mut changelogs: Vec<Changelog<'_>> = Vec::new();
         for (keys, topic) in self.stores {
             changelogs.extend(self.partitions(topic).map(|range| (keys, range)));
@@ -117,7 +123,7 @@ impl<'a> PlacementSurvey<'a> {
             .into_iter()
             .partition(|(_, (partition, _))| self.is_checked(partition.partition));
         sampled.retain(|_| with_checked);
-        let samples = self.scan(reader, &sampled, SAMPLE_RECORDS).await?;
+        let samples = self.scan(session, &sampled, SAMPLE_RECORDS).await?;
         let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
         suspects.extend(changed.map(|(changelog, _)| changelog));
         for changelogs in suspects.chunks(MAX_CONCURRENT_SCANS) {
@@ -125,14 +131,14 @@ impl<'a> PlacementSurvey<'a> {
             let is_undecided =
                 |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
             let changelogs: Vec<_> = changelogs.iter().filter(is_undecided).cloned().collect();
-            for scan in self.scan(reader, &changelogs, i64::MAX).await? {
+            for scan in self.scan(session, &changelogs, i64::MAX).await? {
                 findings.add(&scan);
             }
         }
         for (input, route) in &routes {
             if !findings.changed.contains(&route.topic)
-                && (self.has_misplaced_records(reader, input, route, with_checked).await?
-                    || self.confirms_suspect_rows(reader, route, &findings).await?)
+                && (self.has_misplaced_records(session, input, route, with_checked).await?
+                    || self.confirms_suspect_rows(session, route, &findings).await?)
             {
                 findings.changed.insert(route.topic.clone());
             }
@@ -142,8 +148,8 @@ impl<'a> PlacementSurvey<'a> {
 
     /// Returns whether an early release partitioned any of `topics` by input key bytes that differ from our own
     /// encoding.
-    pub(super) async fn finds_input_keys(&self, reader: &mut Reader<'_>, topics: &[String]) -> Result<bool> {
-        let findings = self.take(reader, false).await?;
+    pub(super) async fn finds_input_keys(&self, session: &mut Session<'_>, topics: &[String]) -> AttemptResult<bool> {
+        let findings = self.take(session, false).await?;
         if findings.has_outdated_keys || topics.iter().any(|topic| findings.changed.contains(topic)) {
             return Ok(true);
         }
@@ -152,18 +158,17 @@ impl<'a> PlacementSurvey<'a> {
             return Ok(false);
         }
         // There are no rows to examine, so sample the keys of the joined source topics, or else of the upstream ones.
-        let id = &reader.config.application_id;
+        let id = &session.config.application_id;
         let mut sources: Vec<String> = external_names(&self.subtopology.sources).collect();
         if sources.is_empty() {
             sources = self.upstream_topics();
         }
         let routes = self.topology.input_routes(self.subtopology, id);
         let routes: Vec<_> = routes.iter().filter(|(input, _)| topics.contains(input)).collect();
-        let bounds = reader.bounds(&sources, reader.config.isolation())?.into_iter();
-        let ranges = bounds.map(|(partition, all)| (partition, all.start.max(all.end - SAMPLE_RECORDS)..all.end));
+        let ranges = tails(session.bounds(&sources, session.config.isolation())?, SAMPLE_RECORDS);
         let mut is_foreign = false;
-        reader
-            .read(&ranges.collect::<Vec<_>>(), reader.config.isolation(), |_, record| {
+        session
+            .read(&ranges, session.config.isolation(), |_, record| {
                 let differs = |key, route| partition_key(route, key).is_some_and(|own| own != key);
                 is_foreign |= record
                     .key
@@ -175,14 +180,13 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     fn partitions(&self, topic: &str) -> impl Iterator<Item = (TopicPartition, Range<i64>)> + use<'_, 'a> {
-        let all = TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX);
         self.bounds
-            .range(all)
+            .range(partitions_of(topic))
             .map(|(partition, range)| (partition.clone(), range.clone()))
     }
 
     fn count(&self, topic: &str) -> i32 {
-        self.partitions(topic).last().map_or(1, |(last, _)| last.partition + 1)
+        count_in(&self.bounds, topic).max(1)
     }
 
     fn is_checked(&self, partition: i32) -> bool {
@@ -191,7 +195,12 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     /// Reads up to `last` records at the end of each changelog.
-    async fn scan(&self, reader: &Reader<'_>, changelogs: &[Changelog<'_>], last: i64) -> Result<Vec<PlacementScan>> {
+    async fn scan(
+        &self,
+        session: &Session<'_>,
+        changelogs: &[Changelog<'_>],
+        last: i64,
+    ) -> AttemptResult<Vec<PlacementScan>> {
         let (mut scans, mut ranges) = (Vec::new(), Vec::new());
         for (keys, (partition, range)) in changelogs {
             let count = keys.repartition_topic().map_or(1, |topic| self.count(topic));
@@ -199,7 +208,7 @@ impl<'a> PlacementSurvey<'a> {
             ranges.push((partition.clone(), range.start.max(range.end - last)..range.end));
         }
         // Restoration reads only committed records, whatever the guarantee.
-        reader
+        session
             .read(&ranges, Isolation::ReadCommitted, |index, record| {
                 scans[index].add(record)
             })
@@ -210,11 +219,11 @@ impl<'a> PlacementSurvey<'a> {
     /// Returns whether an unread record of the repartition topic `input` is misplaced.
     async fn has_misplaced_records(
         &self,
-        reader: &Reader<'_>,
+        session: &Session<'_>,
         input: &str,
         route: &KeyRoute,
         with_checked: bool,
-    ) -> Result<bool> {
+    ) -> AttemptResult<bool> {
         let unread = |(partition, range): (TopicPartition, Range<i64>)| {
             let start = self.committed.get(&partition).map_or(0, |o| o.offset).max(range.start);
             let end = match self.is_checked(partition.partition) {
@@ -226,8 +235,8 @@ impl<'a> PlacementSurvey<'a> {
         };
         let ranges: Vec<_> = self.partitions(input).map(unread).collect();
         let (count, mut is_misplaced) = (self.count(input), false);
-        reader
-            .read(&ranges, reader.config.isolation(), |index, record| {
+        session
+            .read(&ranges, session.config.isolation(), |index, record| {
                 let key = record.key.filter(|_| !is_marker(record.value));
                 let bytes = key.and_then(|key| partition_key(route, key));
                 is_misplaced |= bytes.is_some_and(|bytes| partition_of(&bytes, count) != ranges[index].0.partition);
@@ -243,25 +252,25 @@ impl<'a> PlacementSurvey<'a> {
     /// keys alone therefore prove nothing, so they are compared with recent input records.
     async fn confirms_suspect_rows(
         &self,
-        reader: &mut Reader<'_>,
+        session: &mut Session<'_>,
         route: &KeyRoute,
         findings: &Findings,
-    ) -> Result<bool> {
+    ) -> AttemptResult<bool> {
         // The releases that partitioned by those bytes had no ordered topics.
         let is_ordered = self.topology.event_time().ordering_slack().is_some();
         let Some(suspect_rows) = findings.suspect_rows.get(&route.topic).filter(|_| !is_ordered) else {
             return Ok(false);
         };
-        let bounds = reader.bounds(&self.upstream_topics(), reader.config.isolation())?;
-        let committed = reader.committed(bounds.keys().cloned().collect(), false).await?;
+        let bounds = session.bounds(&self.upstream_topics(), session.config.isolation())?;
+        let committed = session.last_committed(&self.upstream_topics()).await?;
         let processed = |(partition, range): (TopicPartition, Range<i64>)| {
             let end = committed.get(&partition)?.offset.min(range.end);
             Some((partition, range.start.max(end - SOURCE_SAMPLE_RECORDS)..end))
         };
         let ranges: Vec<_> = bounds.into_iter().filter_map(processed).collect();
         let (count, mut is_confirmed) = (self.count(&route.topic), false);
-        reader
-            .read(&ranges, reader.config.isolation(), |_, record| {
+        session
+            .read(&ranges, session.config.isolation(), |_, record| {
                 if let Some((key, bytes)) = record.key.and_then(|key| Some((key, partition_key(route, key)?))) {
                     let before = partition_of(key, count);
                     let has_row =
@@ -288,6 +297,49 @@ impl<'a> PlacementSurvey<'a> {
         }
         external_names(topics).collect()
     }
+}
+
+/// Finds the stores whose rows are partitioned by a repartition topic. Returns the logged stores, each with the
+/// name of its changelog, and the unlogged stores that are kept on disk.
+pub(super) fn routed_stores(
+    topology: &Topology,
+    subtopology: &Subtopology,
+    id: &str,
+) -> (Vec<(StoreKeys, String)>, Vec<StoreKeys>) {
+    let (mut stores, mut unlogged) = (Vec::new(), Vec::new());
+    for store in &subtopology.stores {
+        let keys = keyed_stores(topology, id, [&store.spec]).pop();
+        match (keys.filter(|keys| keys.repartition_topic().is_some()), &store.changelog) {
+            (Some(keys), Some(changelog)) => stores.push((keys, changelog.full_name(id))),
+            (keys, _) => unlogged.extend(keys.filter(|keys| keys.spec.is_on_disk())),
+        }
+    }
+    (stores, unlogged)
+}
+
+/// Compares the last keys in each changelog with what their serde writes now.
+pub(super) async fn sample_keys(session: &mut Session<'_>, topology: &Topology) -> AttemptResult<KeySamples> {
+    let (id, mut samples) = (&session.config.application_id, KeySamples::default());
+    for store in topology.all_stores() {
+        let Some((keys, changelog)) = keyed_stores(topology, id, [&store.spec])
+            .pop()
+            .zip(store.changelog.as_ref())
+        else {
+            continue;
+        };
+        let ranges = tails(
+            session.bounds(&[changelog.full_name(id)], Isolation::ReadCommitted)?,
+            SAMPLE_RECORDS,
+        );
+        // With one partition, no row is misplaced.
+        let (mut scan, name) = (PlacementScan::new(keys, 0, 1), || store.spec.name.to_string());
+        session
+            .read(&ranges, Isolation::ReadCommitted, |_, record| scan.add(record))
+            .await?;
+        samples.outdated.extend(scan.suggests_change().then(name));
+        samples.unreadable.extend(scan.is_unreadable().then(name));
+    }
+    Ok(samples)
 }
 
 /// Returns the bytes by which `key` is partitioned now, or `None` if it has another type or cannot be deserialized.

@@ -15,62 +15,56 @@ use std::time::Duration;
 use copy::{Progress, Writer};
 use plan::Plan;
 
-use super::reader::{Reader, poll_to_completion};
+use super::session::{Session, poll_to_completion};
 use crate::{
-    cluster::GroupAdmin,
     dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
     error::{Error, ErrorKind, Result},
-    runtime::io::{
-        cluster_admin::ClusterAdmin,
-        retry::{AttemptResult, Failure},
-    },
+    runtime::io::retry::{AttemptResult, Failure},
 };
 
 const BACKOFF: Duration = Duration::from_millis(100);
 const RESTART_ADVICE: &str = "the old state is unchanged; start the move again under an unused application ID";
 
 struct StateMove<'a> {
-    reader: Reader<'a>,
-    groups: Box<dyn GroupAdmin>,
+    session: Session<'a>,
     topology: &'a Topology,
     /// The ID of the old application.
     from: &'a str,
     has_connectors: bool,
+    /// Whether to return before the first write.
+    checks_only: bool,
     /// In a dry run, the first error that would disappear if the old application were drained and stopped.
     not_ready: Option<Error>,
     /// Whether the current attempt has fenced other instances.
     has_claimed: bool,
 }
 
-/// Moves the state if `move_state_from` is set. A dry run ends with `ShutdownRequested`.
-pub(crate) async fn run(reader: Reader<'_>, topology: &Topology, has_connectors: bool) -> Result<()> {
-    let Reader {
-        timer,
-        cluster,
-        admin,
-        config,
-    } = reader;
+/// Moves the state if `move_state_from` is set. With `checks_only`, describes the move instead, if one is due.
+/// `move_dry_run` ends with `ShutdownRequested`.
+pub(crate) async fn run<'a>(
+    session: Session<'a>,
+    topology: &'a Topology,
+    has_connectors: bool,
+    checks_only: bool,
+) -> Result<Option<String>> {
+    let (timer, config) = (session.timer, session.config);
     let Some(from) = &config.move_state_from else {
-        return Ok(());
-    };
-    let reader = Reader::new(timer, cluster, admin, config);
-    let Some(groups) = cluster.group_admin(&reader.client_id())? else {
-        let message = "move_state_from needs a cluster that implements Cluster::group_admin";
-        return Err(Error::new(ErrorKind::Configuration, message));
+        return Ok(None);
     };
     let mut mover = StateMove {
-        reader,
-        groups,
+        session,
         topology,
         from,
         has_connectors,
+        checks_only,
         not_ready: None,
         has_claimed: false,
     };
     let mut stalled: Option<(Duration, Option<Progress>)> = None;
     loop {
-        let Err(failure) = mover.attempt().await else {
-            return Ok(());
+        let failure = match mover.attempt().await {
+            Ok(report) => return Ok(report),
+            Err(failure) => failure,
         };
         let is_temporary = !matches!(failure, Failure::Fatal(_));
         let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
@@ -78,7 +72,7 @@ pub(crate) async fn run(reader: Reader<'_>, topology: &Topology, has_connectors:
         let timeout = is_contested.then_some(config.transaction_timeout);
         let progress = mover.await_progress(timeout.unwrap_or_default()).await.ok().flatten();
         if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
-            return Ok(());
+            return Ok(None);
         }
         let now = timer.now().elapsed;
         stalled.take_if(|(_, known)| progress.is_some() && *known != progress);
@@ -86,7 +80,7 @@ pub(crate) async fn run(reader: Reader<'_>, topology: &Topology, has_connectors:
         match failure {
             Failure::Retriable(error) | Failure::Pending(error) if in_time => {
                 tracing::warn!("the move of the state will be retried: {}", error.message());
-                timer.pause(super::BACKOFF).await;
+                timer.pause(5 * BACKOFF).await;
             }
             Failure::Retriable(error) | Failure::Pending(error) | Failure::Fatal(error) => return Err(error),
             Failure::Unfinished(pause) => timer.pause(pause).await,
@@ -95,20 +89,20 @@ pub(crate) async fn run(reader: Reader<'_>, topology: &Topology, has_connectors:
 }
 
 impl StateMove<'_> {
-    async fn attempt(&mut self) -> AttemptResult {
-        let (config, from) = (self.reader.config, self.from);
+    async fn attempt(&mut self) -> AttemptResult<Option<String>> {
+        let (config, from) = (self.session.config, self.from);
         let dry_run = |report: &str| {
             tracing::info!("dry run: {report}");
             let error = Error::new(ErrorKind::ShutdownRequested, format!("dry run: {report}"));
             Failure::Fatal(error.advised("start without move_dry_run"))
         };
-        let progress = match Progress::read(&mut self.reader).await? {
+        let progress = match Progress::read(&mut self.session).await? {
             Some(progress) if progress.from != from => {
                 let cause = format!("this application has state from {}", progress.from);
                 return Err(rejection(cause, RESTART_ADVICE));
             }
             Some(progress) if progress.is_done && config.move_dry_run => return Err(dry_run("the state has moved")),
-            Some(progress) if progress.is_done => return Ok(()),
+            Some(progress) if progress.is_done => return Ok(None),
             progress => progress,
         };
         self.not_ready = None;
@@ -116,10 +110,10 @@ impl StateMove<'_> {
         self.check_target(&plan, progress.as_ref()).await?;
         let mut report = Vec::new();
         for store in &mut plan.stores {
-            report.push(store.check_rows(&mut self.reader).await?);
+            report.push(store.check_rows(&mut self.session).await?);
         }
+        let report = report.join("; ");
         if config.move_dry_run {
-            let report = report.join("; ");
             return Err(match self.not_ready.take() {
                 Some(error) => {
                     tracing::info!("dry run: all rows of {from} can move: {report}");
@@ -128,22 +122,25 @@ impl StateMove<'_> {
                 None => dry_run(&format!("the state of {from} can move: {report}")),
             });
         }
-        self.execute(&plan).await
+        match self.checks_only {
+            true => Ok(Some(format!("move the state of {from}: {report}"))),
+            false => self.execute(&plan).await.map(|()| None),
+        }
     }
 
     async fn execute(&mut self, plan: &Plan) -> AttemptResult {
-        let timer = self.reader.timer;
+        let timer = self.session.timer;
         let began = timer.now().elapsed;
         self.create_topics(plan)?;
         for (index, store) in plan.stores.iter().enumerate() {
             self.has_claimed = true;
             Writer::claim(self, plan, &store.target)
                 .await?
-                .copy(&mut self.reader, index, store)
+                .copy(&mut self.session, index, store)
                 .await?;
         }
         for store in &plan.stores {
-            store.verify(&mut self.reader).await?;
+            store.verify(&mut self.session).await?;
         }
         if self.topology.has_requests() {
             // A client that still partitions by the old count sends its request to a task without the state. Wait until
@@ -159,7 +156,7 @@ impl StateMove<'_> {
         };
         let mut writer = Writer::claim(self, &current, &first.partition.topic).await?;
         self.check_target(&current, Some(&writer.progress)).await?;
-        writer.finish(&self.reader, &current.offsets).await?;
+        writer.finish(&self.session, &current.offsets).await?;
         tracing::info!(
             from = self.from,
             "the state has moved; the old application must stay stopped"
@@ -169,11 +166,11 @@ impl StateMove<'_> {
 
     /// Returns the stored progress once the move is done, or once the progress has not changed for `timeout`.
     async fn await_progress(&mut self, timeout: Duration) -> AttemptResult<Option<Progress>> {
-        let (timer, mut known) = (self.reader.timer, Progress::read(&mut self.reader).await?);
+        let (timer, mut known) = (self.session.timer, Progress::read(&mut self.session).await?);
         let mut since = timer.now().elapsed;
         while !known.as_ref().is_some_and(|known| known.is_done) && timer.now().elapsed < since + timeout {
             timer.pause(BACKOFF).await;
-            let current = Progress::read(&mut self.reader).await?;
+            let current = Progress::read(&mut self.session).await?;
             if current != known {
                 (known, since) = (current, timer.now().elapsed);
             }
@@ -181,31 +178,16 @@ impl StateMove<'_> {
         Ok(known)
     }
 
-    fn cluster_admin(&mut self) -> ClusterAdmin<'_> {
-        ClusterAdmin {
-            groups: self.groups.as_mut(),
-            topics: self.reader.admin,
-        }
-    }
-
     /// Reports that the old application is not drained and stopped. A dry run only records this and continues, so that
     /// it can check the rows of a running application.
     fn fail_unless_dry_run(&mut self, failure: Failure) -> AttemptResult {
         match failure {
-            Failure::Fatal(error) | Failure::Retriable(error) if self.reader.config.move_dry_run => {
+            Failure::Fatal(error) | Failure::Retriable(error) if self.session.config.move_dry_run => {
                 self.not_ready.get_or_insert(error);
                 Ok(())
             }
             failure => Err(failure),
         }
-    }
-}
-
-/// Classifies an error of the [`Reader`].
-fn failure(error: Error) -> Failure {
-    match error.kind() {
-        ErrorKind::Retry => Failure::Retriable(error),
-        _ => Failure::Fatal(error),
     }
 }
 

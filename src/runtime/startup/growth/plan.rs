@@ -5,9 +5,7 @@ use std::{
     ops::Range,
 };
 
-use super::{
-    RESTART_ADVICE, StateMove, copy::Progress, failure, poll_to_completion, rejection, rows::Store, store_rejection,
-};
+use super::{RESTART_ADVICE, StateMove, copy::Progress, poll_to_completion, rejection, rows::Store, store_rejection};
 use crate::{
     cluster::{
         Isolation, OffsetToCommit, TopicInfo, TopicPartition,
@@ -23,12 +21,12 @@ use crate::{
     runtime::{
         REQUEST_TIMEOUT,
         io::{
-            manifests::{ManifestReader, StoredManifest, create_topic},
+            manifests::{StoredManifest, create_topic},
             positions::create_positions_topic,
             retry::{AttemptResult, Failure, pending},
         },
         shared::topology::describe,
-        startup::state_move::reader::Offsets,
+        startup::session::{Bounds, Offsets, count_in},
     },
     task::Lineage,
 };
@@ -47,13 +45,8 @@ pub(super) struct Plan {
 pub(super) struct Inventory {
     pub(super) committed: Offsets,
     /// The offset ranges of the source topics and the old internal topics.
-    pub(super) bounds: BTreeMap<TopicPartition, Range<i64>>,
+    pub(super) bounds: Bounds,
     pub(super) new_counts: BTreeMap<String, i32>,
-}
-
-fn count_in<T>(partitions: &BTreeMap<TopicPartition, T>, topic: &str) -> i32 {
-    let mut all = partitions.range(TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX));
-    all.next_back().map_or(0, |(last, _)| last.partition + 1)
 }
 
 pub(super) fn lineage(offset: &OffsetToCommit) -> Option<Lineage> {
@@ -80,7 +73,7 @@ impl Inventory {
 
 impl StateMove<'_> {
     pub(super) async fn plan(&mut self) -> AttemptResult<Plan> {
-        let (config, topology) = (self.reader.config, self.topology);
+        let (config, topology) = (self.session.config, self.topology);
         self.check_versions().await?;
         let (old, description) = (self.fetch_inventory()?, describe(topology, config));
         let growths = self.growths(&old)?;
@@ -130,12 +123,7 @@ impl StateMove<'_> {
             let remedy = "complete the warm start, and first deploy a version without history_before";
             return Err(rejection("a warm start would load its history again", remedy));
         }
-        let (cluster, mut manifests) = (self.reader.cluster, ManifestReader::default());
-        match poll_to_completion(self.reader.timer, self.reader.config.startup_timeout, || {
-            manifests.read(cluster, &mut self.cluster_admin(), from)
-        })
-        .await?
-        {
+        match self.session.manifest(from).await? {
             StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(()),
             StoredManifest::Manifest(old) => {
                 let changes: String = compare(&old, &own)
@@ -160,28 +148,13 @@ impl StateMove<'_> {
         }
     }
 
-    fn bounds(
-        &mut self,
-        topics: &[String],
-        isolation: Isolation,
-    ) -> AttemptResult<BTreeMap<TopicPartition, Range<i64>>> {
-        self.reader.bounds(topics, isolation).map_err(failure)
-    }
-
-    fn count_members(&mut self, group: &str) -> AttemptResult<usize> {
-        Ok(self
-            .groups
-            .members(group, REQUEST_TIMEOUT)?
-            .map_or(0, |group| group.members.len()))
-    }
-
     fn fetch_inventory(&mut self) -> AttemptResult<Inventory> {
-        let (from, description) = (self.from, describe(self.topology, self.reader.config));
-        if self.count_members(from)? > 0 {
+        let (from, description) = (self.from, describe(self.topology, self.session.config));
+        if self.session.count_members(from)? > 0 {
             let cause = format!("instances of {from} are still running, or stopped less than a session timeout ago");
             self.fail_unless_dry_run(rejection(cause, "stop all instances of the old application"))?;
         }
-        let committed = self.cluster_admin().committed(from)?;
+        let committed = self.session.committed(from)?;
         if committed.is_empty() {
             return Err(rejection(
                 format!("{from} has no committed offsets"),
@@ -189,17 +162,17 @@ impl StateMove<'_> {
             ));
         }
         let internal = Vec::from_iter(self.topology.manifest_of(from).internal_topics().into_iter().cloned());
-        let mut bounds = self.bounds(&internal, Isolation::ReadCommitted)?;
+        let mut bounds = self.session.bounds(&internal, Isolation::ReadCommitted)?;
         if let Some(missing) = internal.iter().find(|topic| count_in(&bounds, topic) == 0) {
             return Err(rejection(format!("{missing} does not exist"), SAME_VERSION_ADVICE));
         }
-        if bounds != self.bounds(&internal, Isolation::ReadUncommitted)? {
+        if bounds != self.session.bounds(&internal, Isolation::ReadUncommitted)? {
             let error = Error::new(ErrorKind::Retry, format!("{from} has an open transaction"));
             self.fail_unless_dry_run(Failure::Retriable(error))?;
         }
         let parts = || description.subtopologies.iter();
         let sources: Vec<String> = parts().flat_map(|part| part.source_topics.clone()).collect();
-        bounds.extend(self.bounds(&sources, Isolation::ReadUncommitted)?);
+        bounds.extend(self.session.bounds(&sources, Isolation::ReadUncommitted)?);
         let declared = parts().flat_map(|part| &part.repartition_source_topics);
         let mut new_counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).collect();
         new_counts.extend(sources.iter().map(|topic| (topic.clone(), count_in(&bounds, topic))));
@@ -209,7 +182,6 @@ impl StateMove<'_> {
             let cause = format!("the partition count of {topic} is unknown");
             return Err(rejection(cause, "declare it with Repartitioned::partitions"));
         }
-        let committed = committed.into_iter().map(|o| (o.partition.clone(), o)).collect();
         Ok(Inventory {
             committed,
             bounds,
@@ -218,7 +190,7 @@ impl StateMove<'_> {
     }
 
     fn growths(&self, inventory: &Inventory) -> AttemptResult<Vec<Growth>> {
-        let (config, parts) = (self.reader.config, self.topology.subtopologies());
+        let (config, parts) = (self.session.config, self.topology.subtopologies());
         let old_count = |topic: &TopicRef| inventory.old_count(&topic.full_name(self.from));
         let new_count = |topic: &TopicRef| inventory.new_count(&topic.full_name(&config.application_id));
         let mut growths = Vec::new();
@@ -261,8 +233,8 @@ impl StateMove<'_> {
     }
 
     fn stores(&self, part: &Subtopology, growths: &[Growth]) -> AttemptResult<Vec<Store>> {
-        let (id, mut stores) = (&self.reader.config.application_id, Vec::new());
-        let accepts_loss = self.reader.config.topology_changes == TopologyChanges::Always;
+        let (id, mut stores) = (&self.session.config.application_id, Vec::new());
+        let accepts_loss = self.session.config.topology_changes == TopologyChanges::Always;
         let changelog = |name: &str, id: &str| {
             let store = self.topology.all_stores().find(|store| *store.spec.name == *name);
             store
@@ -281,10 +253,10 @@ impl StateMove<'_> {
 
     /// Fails if this application has records, offsets or members that do not come from this move.
     pub(super) async fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> AttemptResult {
-        let id = &self.reader.config.application_id;
+        let id = &self.session.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;
         let names: Vec<String> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
-        let bounds = self.bounds(&names, Isolation::ReadUncommitted)?;
+        let bounds = self.session.bounds(&names, Isolation::ReadUncommitted)?;
         let differs = |topic: &&TopicInfo| ![0, topic.partitions].contains(&count_in(&bounds, &topic.name));
         if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().find(differs) {
             return Err(rejection(
@@ -295,21 +267,21 @@ impl StateMove<'_> {
         let is_used = match progress {
             Some(progress) if progress.is_verified => false,
             None if bounds.values().any(|range| range.end > 0) => true,
-            _ => !self.cluster_admin().committed(id)?.is_empty(),
+            _ => !self.session.committed(id)?.is_empty(),
         };
-        if !is_used && self.count_members(id)? == 0 {
+        if !is_used && self.session.count_members(id)? == 0 {
             return Ok(());
         }
-        match Progress::read_latest(&mut self.reader).await?.as_ref() == progress {
+        match Progress::read_latest(&mut self.session).await?.as_ref() == progress {
             true => Err(rejection(format!("{id} has already run"), RESTART_ADVICE)),
             false => Err(pending("another instance is moving the state")),
         }
     }
 
     pub(super) fn create_topics(&mut self, plan: &Plan) -> AttemptResult {
-        create_positions_topic(self.reader.admin, self.reader.config)?;
+        create_positions_topic(self.session.admin, self.session.config)?;
         for topic in &plan.topics {
-            create_topic(self.reader.admin, topic.clone())?;
+            create_topic(self.session.admin, topic.clone())?;
         }
         Ok(())
     }

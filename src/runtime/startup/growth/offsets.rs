@@ -1,7 +1,7 @@
 //! Checks that a move to more partitions loses no unprocessed record, and derives the start offsets of the new tasks.
 
 use super::{
-    StateMove, failure,
+    StateMove,
     plan::{Inventory, lineage},
     rejection,
     rows::Store,
@@ -36,12 +36,12 @@ impl StateMove<'_> {
         growth: Growth,
         stores: &[Store],
     ) -> AttemptResult<Vec<OffsetToCommit>> {
-        let id = &self.reader.config.application_id;
+        let id = &self.session.config.application_id;
         let names = |topic: &TopicRef| [topic.full_name(self.from), topic.full_name(id)];
         let inputs: Vec<_> = part.sources.iter().map(names).collect();
         let topics = inputs.iter().flatten().chain(stores.iter().map(|store| &store.source));
-        let ids = TopicIds::fetch(self.reader.admin, topics.cloned().collect(), REQUEST_TIMEOUT).map_err(failure)?;
-        let cluster = Lineage::hash(&self.reader.admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default());
+        let ids = TopicIds::fetch(self.session.admin, topics.cloned().collect(), REQUEST_TIMEOUT)?;
+        let cluster = Lineage::hash(&self.session.admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default());
         let stateful = self.topology.stateful_inputs(part);
         for (input, [name, _]) in part.sources.iter().zip(&inputs) {
             let is_rehashed = growth.rehashes && stateful.contains(input);
@@ -89,7 +89,7 @@ impl StateMove<'_> {
                     .map_or(first, |committed| committed.offset);
                 let lineage = Lineage {
                     cluster,
-                    generation: self.reader.timer.now().wall_ms,
+                    generation: self.session.timer.now().wall_ms,
                     logs: vec![LogPosition::new(name, ids.get(name), offset)],
                     leader_epoch: old.committed.get(&partition).and_then(|o| lineage(o)?.leader_epoch),
                 };
@@ -104,25 +104,10 @@ impl StateMove<'_> {
     }
 
     async fn check_drained(&mut self, old: &Inventory, topic: &str) -> AttemptResult {
-        let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
-        let ranges = partitions.map(|(partition, all)| {
-            let next = old
-                .committed
-                .get(partition)
-                .map(|o| processed_below(o.offset, &o.metadata));
-            (partition.clone(), next.unwrap_or(0).max(all.start)..all.end)
-        });
-        let mut unread = 0;
-        let read = self
-            .reader
-            .read(&ranges.collect::<Vec<_>>(), Isolation::ReadCommitted, |_, record| {
-                unread += u64::from(!is_marker(record.value));
-                Ok(())
-            })
-            .await;
-        match read.map(|()| unread).map_err(failure)? {
+        let bounds = self.session.bounds(&[topic.to_owned()], Isolation::ReadCommitted)?;
+        match self.session.count_unread(bounds, &old.committed, usize::MAX).await? {
             0 => Ok(()),
-            _ => self.fail_unless_dry_run(rejection(
+            unread => self.fail_unless_dry_run(rejection(
                 format!("{topic} has up to {unread} unprocessed records"),
                 DRAIN_ADVICE,
             )),
@@ -140,7 +125,7 @@ impl StateMove<'_> {
             .collect();
         let (mut unread, mut is_foreign) = (0, false);
         let read = self
-            .reader
+            .session
             .read(&ranges, Isolation::ReadCommitted, |index, record| {
                 let partition = &ranges[index].0;
                 let is_misplaced = |count| {
@@ -155,7 +140,7 @@ impl StateMove<'_> {
                 Ok(())
             })
             .await;
-        read.map_err(failure)?;
+        read?;
         if is_foreign {
             let cause = format!("the producers of {topic} do not use Kafka's default partitioner");
             return Err(rejection(

@@ -1,0 +1,261 @@
+//! Performs the actions of a plan.
+//!
+//! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
+//! retriable failure, as after a crash, the next inspection finds what is left to do.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    history::WarmStart,
+    plan::{Action, Plan},
+    session::{BATCH_OFFSETS, Offsets, Session, backup_group},
+};
+use crate::{
+    cluster::{
+        self, Admin, Cluster, ErrorClass, GroupDescription, Isolation, OffsetToCommit, codes::UNSUPPORTED_VERSION,
+    },
+    error::{Error, ErrorKind},
+    runtime::{
+        REQUEST_TIMEOUT,
+        connect::ConnectorSetup,
+        io::{
+            manifests::{ManifestWriter, UnrecordedManifest},
+            retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure},
+        },
+    },
+    task::MovePhase,
+};
+
+/// The state of the manifest topic after the actions.
+pub(super) struct Recorded {
+    /// The manifest that the instance must record once it has a task.
+    pub(super) pending: Option<UnrecordedManifest>,
+    pub(super) reads_compact_offsets: bool,
+}
+
+pub(super) async fn apply(
+    session: &mut Session<'_>,
+    plan: &Plan,
+    cluster: &Arc<dyn Cluster>,
+    connectors: &mut ConnectorSetup,
+    warm_start: &mut WarmStart,
+) -> AttemptResult<Recorded> {
+    let (timer, group) = (session.timer, &session.config.application_id);
+    let mut recorded = Recorded {
+        pending: None,
+        reads_compact_offsets: plan.reads_compact_offsets,
+    };
+    for action in &plan.actions {
+        if let Some(sentence) = action.describe() {
+            tracing::info!(group, "start-up will {sentence}");
+        }
+        match action {
+            Action::CreateConnectorTopics => {
+                let created = timer.repeat(|now| connectors.create_topics(session.admin, now));
+                created.await.map_err(Failure::Fatal)?;
+            }
+            Action::ConfigureGroup(settings) => configure_group(session, settings)?,
+            Action::ConfigureTopic {
+                topic,
+                setting,
+                only_raises,
+            } => match configure_topic(session.admin, topic, setting, *only_raises) {
+                Err(error)
+                    if error.is_unknown_topic() || !matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) =>
+                {
+                    tracing::warn!(topic, ?setting, %error, "could not change the settings of an internal topic; change them with kafka-configs");
+                }
+                outcome => outcome?,
+            },
+            Action::RecreateGroup { found, .. } => delete_group(session, found)?,
+            Action::RestoreOffsets => restore_offsets(session)?,
+            Action::CommitStartOffset(topic) => commit_start_offset(session, topic)?,
+            Action::CorrectOffsets { found, corrected } => {
+                require(session.committed(group)? == *found, group)?;
+                commit(session, group, corrected.values())?;
+            }
+            Action::RecordManifest {
+                unrecorded,
+                awaits_tasks: true,
+            } => recorded.pending = Some(unrecorded.clone()),
+            Action::RecordManifest { unrecorded, .. } => {
+                record_manifest(session, cluster, unrecorded, &mut recorded).await?
+            }
+            Action::RequestMove { topics, found } => request_move(session, topics, found)?,
+            Action::RequestOutputTopics(topics) => request_output_topics(session.admin, topics),
+            Action::LoadHistory(topic) => warm_start.load(session, topic).await.map_err(Failure::Fatal)?,
+        }
+        // The simulator can crash the instance only at a pause.
+        timer.pause(Duration::ZERO).await;
+    }
+    Ok(recorded)
+}
+
+/// Fails, so that start-up inspects again, unless what was read `is_unchanged`.
+fn require(is_unchanged: bool, group: &str) -> AttemptResult {
+    let message = format!("the group {group} changed while it was being inspected");
+    match is_unchanged {
+        true => Ok(()),
+        false => Err(Error::new(ErrorKind::Retry, message).into()),
+    }
+}
+
+/// Commits any number of offsets, which brokers reject while the group has members. After a failure, some may be
+/// committed.
+pub(super) fn commit<'a>(
+    session: &mut Session<'_>,
+    group: &str,
+    offsets: impl IntoIterator<Item = &'a OffsetToCommit>,
+) -> AttemptResult {
+    for batch in Vec::from_iter(offsets.into_iter().cloned()).chunks(BATCH_OFFSETS) {
+        session.groups()?.commit(group, batch, REQUEST_TIMEOUT)?;
+    }
+    Ok(())
+}
+
+fn configure_group(session: &mut Session<'_>, configs: &[(String, String)]) -> AttemptResult {
+    let group = &session.config.application_id;
+    match session.groups()?.set_configs(group, configs, REQUEST_TIMEOUT) {
+        Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
+            tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
+            Ok(())
+        }
+        Err(error) if !matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => {
+            let message = format!("the cluster rejected settings of the group {group}: {}", error.message);
+            Err(Error::new(ErrorKind::Configuration, message).caused_by(error).into())
+        }
+        outcome => Ok(outcome?),
+    }
+}
+
+fn configure_topic(
+    admin: &mut dyn Admin,
+    topic: &str,
+    setting: &(String, String),
+    only_raises: bool,
+) -> cluster::Result<()> {
+    if only_raises {
+        // A negative value is unlimited.
+        let ms = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
+        let current = admin.topic_setting(&[topic.to_owned()], &setting.0, REQUEST_TIMEOUT)?;
+        if current.iter().flatten().any(|current| ms(current) > ms(&setting.1)) {
+            tracing::warn!(
+                topic,
+                ?setting,
+                "the changelog keeps its longer retention, because tasks may still need its rows; lower it with kafka-configs after the deployment"
+            );
+            return Ok(());
+        }
+    }
+    admin.set_topic_configs(topic, std::slice::from_ref(setting), REQUEST_TIMEOUT)
+}
+
+fn delete_group(session: &mut Session<'_>, found: &GroupDescription) -> AttemptResult {
+    let group = &session.config.application_id;
+    require(
+        session.groups()?.describe(group, REQUEST_TIMEOUT)?.as_ref() == Some(found),
+        group,
+    )?;
+    let offsets = session.committed(group)?;
+    commit(session, &backup_group(session.config), offsets.values())?;
+    // Another instance may have recreated the group and resumed processing in the meantime.
+    require(session.committed(group)? == offsets, group)?;
+    require(
+        session.groups()?.describe(group, REQUEST_TIMEOUT)?.as_ref() == Some(found),
+        group,
+    )?;
+    Ok(session.groups()?.delete(group, REQUEST_TIMEOUT)?)
+}
+
+/// Commits the backed-up offsets that the group lacks, then deletes the backup.
+fn restore_offsets(session: &mut Session<'_>) -> AttemptResult {
+    let (group, backup) = (&session.config.application_id, backup_group(session.config));
+    let (mut missing, present) = (session.backup_offsets()?, session.committed(group)?);
+    missing.retain(|partition, _| !present.contains_key(partition));
+    commit(session, group, missing.values())?;
+    let present = session.committed(group)?;
+    require(missing.keys().all(|partition| present.contains_key(partition)), group)?;
+    Ok(session.groups()?.delete(&backup, REQUEST_TIMEOUT)?)
+}
+
+fn commit_start_offset(session: &mut Session<'_>, topic: &str) -> AttemptResult {
+    let group = &session.config.application_id;
+    let Some((partition, range)) = session
+        .bounds(&[topic.to_owned()], Isolation::ReadUncommitted)?
+        .pop_first()
+    else {
+        return Ok(());
+    };
+    if session.has_offsets()? {
+        return Ok(());
+    }
+    match commit(session, group, &[OffsetToCommit::new(partition, range.start, "")]) {
+        // The group has members, so another instance has already committed an offset.
+        Err(Failure::Retriable(error)) if error.kind() == ErrorKind::Migrated && session.config.group.is_classic() => {
+            Ok(())
+        }
+        committed => committed,
+    }
+}
+
+/// Writes the manifest, and checks that no other version has recorded its own first.
+async fn record_manifest(
+    session: &mut Session<'_>,
+    cluster: &Arc<dyn Cluster>,
+    own: &UnrecordedManifest,
+    recorded: &mut Recorded,
+) -> AttemptResult {
+    let (timer, config, began) = (session.timer, session.config, session.timer.now());
+    let mut writer = ManifestWriter::new(cluster, &Arc::new(config.clone()), own, began.wall_ms);
+    while let Some(pause) = writer.step(session.admin, timer.now().elapsed) {
+        match own.manifest.generation {
+            // The instance starts anyway and its tasks wait, as for any internal topic that cannot be created yet.
+            1 if writer.is_overdue => {
+                recorded.pending = Some(own.clone());
+                return Ok(());
+            }
+            2.. if timer.now().elapsed >= began.elapsed + config.startup_timeout => {
+                return Err(Failure::Fatal(writer.error()));
+            }
+            _ => timer.pause(pause).await,
+        }
+    }
+    if writer.is_written
+        && let Some(first) = session.manifest(&config.application_id).await?.get()
+    {
+        require(first.agrees_with(&own.manifest), &config.application_id)?;
+        recorded.reads_compact_offsets = first.reads_compact_offsets;
+    }
+    Ok(())
+}
+
+fn request_move(session: &mut Session<'_>, topics: &[String], found: &Offsets) -> AttemptResult {
+    let (group, bounds) = (
+        &session.config.application_id,
+        session.bounds(topics, Isolation::ReadUncommitted)?,
+    );
+    let current = session.committed(group)?;
+    require(bounds.keys().all(|p| current.get(p) == found.get(p)), group)?;
+    let requests = bounds.into_iter().map(|(partition, range)| {
+        let (offset, metadata) = found
+            .get(&partition)
+            .map_or((range.start, ""), |o| (o.offset, &o.metadata));
+        OffsetToCommit::new(partition, offset, MovePhase::request(metadata, range.end))
+    });
+    commit(session, group, &Vec::from_iter(requests))
+}
+
+/// Asks the brokers to create missing output topics. A failure is only logged, because the topic may never be written.
+fn request_output_topics(admin: &mut dyn Admin, topics: &[String]) {
+    if topics.is_empty() {
+        return;
+    }
+    match admin.auto_create_topics(topics, REQUEST_TIMEOUT) {
+        Ok(missing) if missing.is_empty() => {}
+        Ok(missing) => tracing::warn!(
+            topics = missing.join(", "),
+            "output topics are missing or not authorized; create them, or their first record stops the application"
+        ),
+        Err(error) => tracing::warn!(%error, "could not check that the output topics exist"),
+    }
+}

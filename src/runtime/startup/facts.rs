@@ -1,0 +1,154 @@
+//! What inspection has read from the cluster.
+//!
+//! Most facts are expensive, or unavailable during a partial outage, and few plans need them. Asking for one that has
+//! not been read gives [`Unknown`], which ends the planning until inspection has supplied it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use super::session::{Bounds, Offsets, partitions_of};
+use crate::{
+    cluster::{GroupDescription, OffsetToCommit, TopicPartition},
+    dsl::engine::Topology,
+    error::{Error, Result},
+    runtime::io::manifests::StoredManifest,
+    task::CommittedMetadata,
+};
+
+/// A fact that the plan depends on.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Unknown {
+    Manifest,
+    Members,
+    HasBackup,
+    HasOffsets,
+    Offsets,
+    Bounds(Vec<String>),
+    Count(Counted),
+    Placement,
+    KeySamples,
+    Histories,
+}
+
+pub(super) type Known<T = ()> = std::result::Result<T, Unknown>;
+
+/// What a scan counts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Counted {
+    /// The rows of a changelog that no tombstone has deleted.
+    Rows(String),
+    /// The recent rows of a changelog whose keys belong to another of `partitions`.
+    MisplacedRows {
+        topic: String,
+        store: String,
+        partitions: i32,
+    },
+    /// The unprocessed records of repartition topics, up to a limit.
+    Unread(Vec<String>),
+}
+
+/// Where the stored rows are, compared with the partitions that their keys hash to.
+pub(super) struct Placement {
+    /// The topology, with the partitioning of an early release where the rows depend on it.
+    pub(super) topology: Topology,
+    pub(super) misplaced: Vec<MisplacedRows>,
+    /// The stores whose rows fit neither the old nor the new partitioning.
+    pub(super) conflicts: Vec<Error>,
+    /// Why the survey is incomplete.
+    pub(super) failure: Option<Error>,
+    /// Whether the survey has met rows that the tasks cannot check themselves.
+    pub(super) is_required: bool,
+}
+
+/// A sub-topology whose rows belong to other partitions.
+pub(super) struct MisplacedRows {
+    /// The index of the sub-topology.
+    pub(super) subtopology: usize,
+    /// The repartition topics whose partitioning has changed.
+    pub(super) changed: BTreeSet<String>,
+    /// The stores whose keys have another type than the keys of the records.
+    pub(super) unrouted: BTreeSet<String>,
+    /// The offsets of its repartition topics at the time of the survey.
+    pub(super) committed: Offsets,
+}
+
+/// The stores whose most recent keys have another encoding than their serdes write.
+#[derive(Default)]
+pub(super) struct KeySamples {
+    pub(super) outdated: BTreeSet<String>,
+    pub(super) unreadable: BTreeSet<String>,
+}
+
+/// The source topics whose history is not loaded yet, each with what prevents the load.
+pub(super) type UnloadedHistories = Vec<(String, Result<()>)>;
+
+#[derive(Default)]
+pub(super) struct Facts {
+    /// The partition counts of those inputs and changelogs that exist.
+    pub(super) counts: BTreeMap<String, i32>,
+    /// Whether the application has a group that can be inspected.
+    pub(super) has_group_admin: bool,
+    /// The streams group.
+    pub(super) group: Option<GroupDescription>,
+    pub(super) manifest: Option<StoredManifest>,
+    pub(super) members: Option<usize>,
+    pub(super) has_backup: Option<bool>,
+    pub(super) has_offsets: Option<bool>,
+    pub(super) offsets: Option<Offsets>,
+    /// The topics whose bounds were requested, and the bounds of those that exist. They are newer than `offsets`.
+    pub(super) bounds: (BTreeSet<String>, Bounds),
+    pub(super) counted: BTreeMap<Counted, usize>,
+    pub(super) placement: Option<Placement>,
+    pub(super) key_samples: Option<KeySamples>,
+    pub(super) histories: Option<UnloadedHistories>,
+}
+
+impl Facts {
+    pub(super) fn has_members(&self) -> Known<bool> {
+        Ok(self.members.ok_or(Unknown::Members)? > 0)
+    }
+
+    /// Returns the committed offsets, including those that an interrupted deployment left in the backup group.
+    pub(super) fn offsets(&self) -> Known<&Offsets> {
+        self.offsets.as_ref().ok_or(Unknown::Offsets)
+    }
+
+    /// Requests the bounds of several topics together.
+    pub(super) fn require_bounds<'a>(&self, topics: impl IntoIterator<Item = &'a String>) -> Known {
+        let unknown = BTreeSet::from_iter(topics.into_iter().filter(|topic| !self.bounds.0.contains(*topic)));
+        match unknown.is_empty() {
+            true => Ok(()),
+            false => Err(Unknown::Bounds(unknown.into_iter().cloned().collect())),
+        }
+    }
+
+    pub(super) fn bounds(
+        &self,
+        topic: &String,
+    ) -> Known<impl Iterator<Item = (&TopicPartition, &Range<i64>)> + use<'_>> {
+        self.require_bounds([topic])?;
+        Ok(self.bounds.1.range(partitions_of(topic)))
+    }
+
+    pub(super) fn exists(&self, topic: &String) -> Known<bool> {
+        Ok(self.bounds(topic)?.next().is_some())
+    }
+
+    /// Returns whether there is a topic, and it is not empty.
+    pub(super) fn has_records(&self, topic: Option<&String>) -> Known<bool> {
+        topic.map_or(Ok(false), |topic| {
+            Ok(self.bounds(topic)?.any(|(_, range)| !range.is_empty()))
+        })
+    }
+
+    pub(super) fn count(&self, what: Counted) -> Known<usize> {
+        self.counted.get(&what).copied().ok_or(Unknown::Count(what))
+    }
+}
+
+/// Returns whether any task has processed a record, as opposed to only committing its start offsets.
+pub(super) fn has_processed<'a>(mut offsets: impl Iterator<Item = &'a OffsetToCommit>) -> bool {
+    offsets.any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0)
+}

@@ -1,0 +1,158 @@
+//! Plans the group and its offsets for this version of the application.
+//!
+//! A streams group admits only members with the topology that it was created with. For another topology, the group is
+//! deleted and recreated with the same committed offsets, but never while it has members. The offsets are first copied
+//! to a *backup group*, where an instance finds them after a crash or a concurrent start. The backup group is deleted
+//! only after the new group has all the offsets.
+//!
+//! Start-up also fails if there is state but no committed offset, because the input would be processed twice.
+
+use super::{Action, CHANGES_DISABLED, Context, Plan, changed, format_list, review::Review, risks::has_open_windows};
+use crate::{
+    config::TopologyChanges,
+    dsl::engine::{OffsetReset, TopicRef, Topology},
+    error::{Error, ErrorKind},
+    membership::changes::{Changes, changes, forget_derived},
+    runtime::{
+        shared::topology::describe,
+        startup::facts::{Known, Unknown},
+    },
+};
+
+/// The topic configs that determine how long the changelogs of window, session and versioned stores keep records.
+const RETENTION: [&str; 2] = ["retention.ms", "min.compaction.lag.ms"];
+
+/// Returns the changes for which the streams group must be recreated.
+pub(super) fn compare(cx: Context<'_>, plan: &mut Plan) -> Option<Changes> {
+    let (config, group, found) = (cx.config, &cx.config.application_id, cx.facts.group.as_ref()?);
+    let members = found.members;
+    if config.group.is_classic() {
+        let message = format!(
+            "{members} threads of the application are members of the streams group {group}, or were killed less than a minute ago, and this \
+             instance is set to classic groups: stop them all first, or start it with GroupProtocol::Streams"
+        );
+        plan.wait = (members > 0).then(|| (Error::new(ErrorKind::Configuration, message), config.startup_timeout));
+        return None;
+    }
+    let mut old = found.topology.clone()?;
+    if members == 0 {
+        // After the input has grown, this version declares partition counts that the coordinator used to derive.
+        // The coordinator rejects a declared count even if it equals the derived count, so treat that as a change.
+        forget_derived(&mut old, &describe(cx.topology, config));
+    }
+    let changes = changes(&old, &plan.description)?;
+    let list = format_list(changes.sentences.iter());
+    let difference = format!("the topology differs from the one the group {group} was created with ({list})");
+    if config.topology_changes == TopologyChanges::Never {
+        plan.rejections
+            .push(changed(format!("{difference}: {CHANGES_DISABLED}")));
+    } else if members > 0 {
+        let message = format!(
+            "{difference}: {members} threads of the previous version are still members of the group, or were killed less \
+             than a minute ago; stop them all, then start this version"
+        );
+        plan.wait = Some((changed(message), config.startup_timeout));
+    }
+    Some(changes)
+}
+
+pub(super) fn prepare(review: &Review<'_>, changes: Option<Changes>, plan: &mut Plan) -> Known {
+    let Context { config, facts, .. } = review.cx;
+    let settings = config.group.of_streams_group();
+    if config.group.is_classic() {
+        extend_retention(review, plan);
+    } else if !settings.is_empty() {
+        plan.actions.push(Action::ConfigureGroup(settings));
+    }
+    if let Some((changes, found)) = changes.zip(facts.group.clone()) {
+        for (topic, settings) in changes.settings {
+            // Until a task has emitted the results that it holds, it may have to restore them from the changelog.
+            let store = review
+                .old
+                .stores
+                .values()
+                .find(|store| store.changelog_topic() == Some(&topic));
+            let holds_results = store.map_or(Ok(false), |store| has_open_windows(facts, store))?;
+            plan.actions
+                .extend(settings.into_iter().map(|setting| Action::ConfigureTopic {
+                    topic: topic.clone(),
+                    only_raises: holds_results && RETENTION.contains(&&*setting.0),
+                    setting,
+                }));
+        }
+        let changes = format_list(changes.sentences.iter());
+        plan.actions
+            .extend([Action::RecreateGroup { found, changes }, Action::RestoreOffsets]);
+    } else if facts.has_backup.ok_or(Unknown::HasBackup)? {
+        // A deployment was interrupted. Even if the group exists, it may lack its offsets, because a member that lost
+        // its session may have recreated it by rejoining.
+        plan.actions.push(Action::RestoreOffsets);
+    } else if config.group.is_classic() || facts.group.is_none() {
+        check_offsets(review, plan)?;
+    }
+    Ok(())
+}
+
+/// In a classic group, retention is never shortened, because the previous version may still be running.
+fn extend_retention(review: &Review<'_>, plan: &mut Plan) {
+    let stores = review
+        .changes
+        .iter()
+        .filter_map(|change| review.old.stores.get(&change.name));
+    let changelogs = Vec::from_iter(stores.filter_map(|store| store.changelog_topic()));
+    let topics = plan
+        .description
+        .subtopologies
+        .iter()
+        .flat_map(|s| &s.state_changelog_topics);
+    for topic in topics.filter(|topic| changelogs.contains(&&topic.name)) {
+        let settings = topic.configs.iter().filter(|(name, _)| RETENTION.contains(&&**name));
+        plan.actions.extend(settings.map(|setting| Action::ConfigureTopic {
+            topic: topic.name.clone(),
+            setting: setting.clone(),
+            only_raises: true,
+        }));
+    }
+}
+
+/// Distinguishes a first start from a group that was deleted. If there are offsets, each task checks its own.
+fn check_offsets(review: &Review<'_>, plan: &mut Plan) -> Known {
+    let Context {
+        topology,
+        config,
+        facts,
+        ..
+    } = review.cx;
+    let changelogs = Vec::from_iter(review.new.stores.values().filter_map(|store| store.changelog_topic()));
+    if changelogs.is_empty() || facts.has_offsets.ok_or(Unknown::HasOffsets)? {
+        return Ok(());
+    }
+    facts.require_bounds(changelogs.iter().copied())?;
+    let mut with_rows = Vec::new();
+    for topic in changelogs {
+        with_rows.extend(facts.has_records(Some(topic))?.then_some(&**topic));
+    }
+    if with_rows.is_empty() {
+        plan.actions
+            .extend(source_read_from_earliest(topology).map(Action::CommitStartOffset));
+        return Ok(());
+    }
+    let message = format!(
+        "there is state ({}), but no group {} and no committed offset: the group was deleted, or its offsets have \
+         expired. Input that is already in the state would be processed a second time",
+        with_rows.join(", "),
+        config.application_id
+    );
+    plan.rejections.push(Error::new(ErrorKind::OffsetsLost, message));
+    Ok(())
+}
+
+fn source_read_from_earliest(topology: &Topology) -> Option<String> {
+    topology.subtopologies().iter().find_map(|s| {
+        let mut sources = s.sources.iter().zip(&s.resets);
+        sources.find_map(|(source, reset)| match (source, reset) {
+            (TopicRef::External(name), None | Some(OffsetReset::Earliest)) => Some(name.to_string()),
+            _ => None,
+        })
+    })
+}

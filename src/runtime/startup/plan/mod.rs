@@ -1,0 +1,155 @@
+//! Decides what a start does, or why it is rejected. Planning is a pure function of the application and the [`Facts`].
+
+mod actions;
+mod backfills;
+mod group;
+mod keys;
+mod partitioning;
+mod record;
+mod report;
+mod returning;
+mod review;
+mod risks;
+
+use std::time::Duration;
+
+pub(super) use actions::Action;
+pub use report::DeploymentPlan;
+use review::Review;
+
+use super::facts::{Facts, Known, Unknown};
+use crate::{
+    cluster::{TopologyDescription, derivation::declare_existing},
+    config::StreamsConfig,
+    dsl::engine::Topology,
+    error::{Error, ErrorKind},
+    runtime::{
+        connect::ConnectorSetup,
+        shared::topology::{describe, external_names},
+    },
+};
+
+const CHANGES_DISABLED: &str = "topology_changes is set to Never";
+const MAX_LISTED: usize = 8;
+
+/// The input of planning.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) topology: &'a Topology,
+    pub(super) config: &'a StreamsConfig,
+    pub(super) connectors: &'a ConnectorSetup,
+    pub(super) facts: &'a Facts,
+    /// A dry run plans on where a start would wait, and foresees what a start leaves to the group and the tasks.
+    pub(super) is_dry_run: bool,
+}
+
+pub(super) struct Plan {
+    /// The topology to run.
+    pub(super) topology: Topology,
+    /// The description to join with. Repartition topics whose input has grown keep their partition count.
+    pub(super) description: TopologyDescription,
+    /// The writes, in order. They apply only without `rejections` and `wait`.
+    pub(super) actions: Vec<Action>,
+    pub(super) rejections: Vec<Error>,
+    /// Why other instances must stop first, and how long to wait for that.
+    pub(super) wait: Option<(Error, Duration)>,
+    /// Whether a change is accepted only because its store is empty and the group has no members.
+    pub(super) assumes_no_other_version: bool,
+    /// Whether the stored manifest allows the compact format of offset metadata.
+    pub(super) reads_compact_offsets: bool,
+    /// The accepted changes.
+    pub(super) changes: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    /// Each store that its tasks migrate, with the way in which they do.
+    migrations: Vec<(String, &'static str)>,
+}
+
+pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
+    let mut plan = Plan {
+        topology: cx.topology.clone(),
+        description: (*describe(cx.topology, cx.config)).clone(),
+        actions: Vec::from_iter((!cx.connectors.is_empty()).then_some(Action::CreateConnectorTopics)),
+        rejections: cx.connectors.missing_partitions(&cx.facts.counts).collect(),
+        wait: None,
+        assumes_no_other_version: false,
+        reads_compact_offsets: false,
+        changes: Vec::new(),
+        warnings: cx.connectors.warnings().collect(),
+        migrations: Vec::new(),
+    };
+    declare_existing(&mut plan.description, |topic| cx.facts.counts.get(topic).copied());
+    partitioning::check_keyed_inputs(cx, &mut plan)?;
+    let group_changes = group::compare(cx, &mut plan);
+    // While the previous version runs, it may still process the data that a change would put at risk.
+    if plan.wait.is_some() && !cx.is_dry_run {
+        return Ok(plan);
+    }
+    let placement = cx.facts.placement.as_ref().ok_or(Unknown::Placement)?;
+    plan.topology = placement.topology.clone();
+    if cx.facts.has_group_admin {
+        let review = Review::new(cx)?;
+        review.judge(&mut plan)?;
+        group::prepare(&review, group_changes, &mut plan)?;
+        let corrections = returning::correct_offsets(&review, &mut plan)?;
+        record::record_manifest(&review, &mut plan)?;
+        if cx.is_dry_run || plan.replaces_version() {
+            partitioning::check_internal_topics(cx, &mut plan);
+            keys::check_encodings(&review, &mut plan)?;
+        }
+        keys::request_move(cx, placement, &corrections, &mut plan)?;
+        backfills::check(&review, placement, &corrections, &mut plan)?;
+    }
+    keys::check_placement(cx, placement, &mut plan);
+    plan.actions
+        .push(Action::RequestOutputTopics(output_topics(cx.topology)));
+    for (topic, verdict) in cx.facts.histories.as_ref().ok_or(Unknown::Histories)? {
+        plan.rejections.extend(verdict.clone().err());
+        plan.actions.push(Action::LoadHistory(topic.clone()));
+    }
+    Ok(plan)
+}
+
+impl Plan {
+    /// Returns all reasons for a rejection as one error.
+    pub(super) fn rejection(&self) -> Option<Error> {
+        let (first, others) = self.rejections.split_first()?;
+        let all = others.iter().fold(first.clone(), Error::and);
+        Some(match all.kind() {
+            ErrorKind::TopologyChanged => all.after("the deployment is rejected"),
+            _ => all,
+        })
+    }
+
+    fn rejects(&self, store: &str) -> bool {
+        (self.rejections.iter()).any(|error| error.context().store.as_deref() == Some(store))
+    }
+
+    /// Returns whether the actions so far supersede a version that has run. Otherwise a check may be left to the group
+    /// or the tasks, because nothing would have to be undone.
+    fn replaces_version(&self) -> bool {
+        self.actions.iter().any(|action| match action {
+            Action::RecordManifest { unrecorded, .. } => unrecorded.manifest.generation > 1,
+            _ => matches!(action, Action::RecreateGroup { .. }),
+        })
+    }
+}
+
+fn output_topics(topology: &Topology) -> Vec<String> {
+    let sinks = topology.subtopologies().iter().flat_map(|s| &s.sinks);
+    let mut topics: Vec<String> = external_names(sinks).collect();
+    topics.extend(topology.dead_letter_topics().iter().map(|(topic, _)| topic.to_string()));
+    topics.sort();
+    topics.dedup();
+    topics
+}
+
+fn changed(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::TopologyChanged, message)
+}
+
+fn format_list<'a>(sentences: impl ExactSizeIterator<Item = &'a String>) -> String {
+    let more = sentences.len().saturating_sub(MAX_LISTED);
+    let mut list: Vec<String> = sentences.take(MAX_LISTED).cloned().collect();
+    list.extend((more > 0).then(|| format!("and {more} more")));
+    list.join("; ")
+}

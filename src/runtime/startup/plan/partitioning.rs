@@ -1,0 +1,73 @@
+//! Checks the partition counts of the topics that hold state or feed it.
+
+use std::collections::BTreeMap;
+
+use super::{Context, Plan};
+use crate::{
+    cluster::{
+        derivation::derive,
+        layout::{Layout, configure},
+    },
+    dsl::topology::TopicRef,
+    error::{Error, ErrorKind},
+    runtime::{control::status::partitions_added_error, startup::facts::Known},
+};
+
+/// Returns the partition counts that the topics have, or will be created with.
+pub(super) fn counts(cx: Context<'_>, plan: &Plan) -> BTreeMap<String, i32> {
+    let topics = plan
+        .description
+        .subtopologies
+        .iter()
+        .flat_map(|s| &s.repartition_source_topics);
+    let declared = topics.filter(|topic| topic.partitions > 0);
+    let mut counts = cx.facts.counts.clone();
+    counts.extend(declared.map(|topic| (topic.name.clone(), topic.partitions)));
+    derive(&plan.description, &mut counts);
+    counts
+}
+
+/// Returns the internal topics as the group will compute them, unless they depend on a topic pattern.
+pub(super) fn layout(cx: Context<'_>, plan: &Plan) -> Option<Layout> {
+    let mut sources = cx.topology.subtopologies().iter().flat_map(|s| &s.sources);
+    (!sources.any(TopicRef::is_pattern))
+        .then(|| configure(&plan.description, |topic| cx.facts.counts.get(topic).copied()))
+}
+
+/// Rejects internal topics that have another partition count than their input.
+pub(super) fn check_internal_topics(cx: Context<'_>, plan: &mut Plan) {
+    let status = layout(cx, plan).and_then(|layout| layout.status);
+    plan.rejections
+        .extend(status.and_then(|(_, detail)| partitions_added_error(&detail)));
+}
+
+/// Rejects the start if an operator's topics differ in their partition counts. If the operator already has state, this only warns,
+/// because a running application may be correct: its topics may have no key in common.
+pub(super) fn check_keyed_inputs(cx: Context<'_>, plan: &mut Plan) -> Known {
+    let (topology, application_id, counts) = (cx.topology, &cx.config.application_id, counts(cx, plan));
+    for keyed in topology.keyed_inputs() {
+        let names = keyed.topics.iter().map(|topic| topic.full_name(application_id));
+        let known: Vec<_> = names.filter_map(|name| counts.get_key_value(&name)).collect();
+        if known.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+            continue;
+        }
+        let list: Vec<_> = known
+            .iter()
+            .map(|(name, count)| format!("{name} has {count}"))
+            .collect();
+        let message = format!(
+            "{} keeps state by key, but its topics differ in their number of partitions ({}), so equal keys reach \
+             different tasks; call repartition() before it",
+            keyed.operator,
+            list.join(", ")
+        );
+        let changelog = keyed.changelog.as_ref().map(|topic| topic.full_name(application_id));
+        match keyed.is_required && !cx.facts.has_records(changelog.as_ref())? {
+            true => plan
+                .rejections
+                .push(Error::new(ErrorKind::IncorrectlyPartitioned, message)),
+            false => plan.warnings.push(message),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! Plans the next manifest.
+
+use super::{Action, Plan, review::Review, risks::input_offset_sum};
+use crate::{
+    dsl::topology::manifest::{self, Retired},
+    runtime::{
+        io::manifests::{StoredManifest, UnrecordedManifest},
+        startup::facts::{Known, has_processed},
+    },
+    task::CommittedMetadata,
+};
+
+/// Adds the action that records the manifest, unless that is already stored, unneeded or inaccessible.
+pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
+    let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
+    plan.reads_compact_offsets = old.reads_compact_offsets;
+    let is_stateless = new.internal_topics().is_empty() && new.stores.is_empty() && new.history.is_empty();
+    let may_be_rejected = match review.stored {
+        StoredManifest::Manifest(stored) if stored.agrees_with(new) => return Ok(()),
+        // Record a change that rules out a rolling upgrade immediately. Otherwise the next instance of this version
+        // would compare itself with the old manifest, and wait for this instance to leave.
+        StoredManifest::Manifest(_) => review.has_other_topics() && review.non_rolling_change().is_none(),
+        _ if is_stateless && old.stores.is_empty() => return Ok(()),
+        StoredManifest::Nothing => facts.has_members()?,
+        StoredManifest::Forbidden => {
+            plan.warnings.push(format!(
+                "could not read the manifest, so changed operator settings go unnoticed; grant the ACLs CREATE, READ \
+                 and WRITE on the topic {}",
+                manifest::topic(&cx.config.application_id)
+            ));
+            return Ok(());
+        }
+    };
+    let (mut manifest, mut retired) = (new.clone(), old.retired.clone());
+    manifest.generation = old.generation.saturating_add(1);
+    manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
+    for (name, store) in old.stores.clone() {
+        if store.changelog.is_some() && !new.stores.contains_key(&name) {
+            let offsets = input_offset_sum(facts, &store)?;
+            retired.insert(name, Retired { store, offsets });
+        }
+    }
+    // A store is *retired* if it was removed while its changelog still has rows. A store that is added again
+    // without a changelog stays retired, in case it gets its changelog back.
+    retired.retain(|name, _| new.stores.get(name).is_none_or(|store| store.changelog.is_none()));
+    facts.require_bounds(retired.values().filter_map(|entry| entry.store.changelog_topic()))?;
+    for (name, entry) in retired {
+        if facts.has_records(entry.store.changelog_topic())? {
+            manifest.retired.insert(name, entry);
+        }
+    }
+    let has_run_before = old.generation == 0 && has_processed(facts.offsets()?.values());
+    plan.actions.push(Action::RecordManifest {
+        unrecorded: UnrecordedManifest {
+            manifest,
+            has_run_before,
+        },
+        awaits_tasks: may_be_rejected && cx.config.group.is_classic(),
+    });
+    Ok(())
+}
+
+/// Returns whether the compact format of offset metadata may be enabled. Earlier releases cannot read it. Such a
+/// release may still be in the group, or may come back if the deployment of the first manifest is rolled back.
+fn may_use_compact_offsets(review: &Review<'_>) -> Known<bool> {
+    let (is_alone, offsets) = (!review.cx.facts.has_members()?, review.cx.facts.offsets()?);
+    let has_started = offsets.values().any(|o| CommittedMetadata::is_compact(&o.metadata));
+    Ok(has_started || (is_alone && (review.has_manifest() || offsets.is_empty())))
+}

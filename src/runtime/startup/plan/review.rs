@@ -1,0 +1,196 @@
+//! Compares this version's *manifest* (its stores, their settings and its internal topics) with the stored manifest. An
+//! incompatible change rejects the deployment only if the cluster has data that the change would harm.
+
+use super::{CHANGES_DISABLED, Context, Plan, changed, format_list, risks};
+use crate::{
+    cluster::{GroupDescription, derivation::all_inputs},
+    config::TopologyChanges,
+    dsl::topology::{
+        HistoryPlan,
+        manifest::{Change, Changelog, Manifest, Risk, Verdict, compare},
+    },
+    runtime::{
+        io::manifests::StoredManifest,
+        startup::facts::{Known, Unknown, has_processed},
+    },
+    task::order::HistoryPhase,
+};
+
+const OVERRIDE_ADVICE: &str =
+    "apply the remedy, or accept the consequence with topology_changes(TopologyChanges::Always) for one deployment";
+
+pub(super) struct Review<'a> {
+    pub(super) cx: Context<'a>,
+    pub(super) stored: &'a StoredManifest,
+    /// The stored manifest, plus the internal topics that the streams group lists.
+    pub(super) old: Manifest,
+    pub(super) new: Manifest,
+    pub(super) changes: Vec<Change>,
+}
+
+impl<'a> Review<'a> {
+    pub(super) fn new(cx: Context<'a>) -> Known<Self> {
+        let (stored, id) = (
+            cx.facts.manifest.as_ref().ok_or(Unknown::Manifest)?,
+            &cx.config.application_id,
+        );
+        let (mut old, new) = (stored.get().cloned().unwrap_or_default(), cx.topology.manifest_of(id));
+        complete_from_group(&mut old, cx.facts.group.as_ref(), id);
+        Ok(Self {
+            cx,
+            stored,
+            changes: compare(&old, &new),
+            old,
+            new,
+        })
+    }
+
+    pub(super) fn has_manifest(&self) -> bool {
+        self.stored.get().is_some()
+    }
+
+    pub(super) fn has_other_topics(&self) -> bool {
+        self.old.internal_topics() != self.new.internal_topics()
+    }
+
+    pub(super) fn accepts_all(&self) -> bool {
+        self.cx.config.topology_changes == TopologyChanges::Always
+    }
+
+    /// Accepts or rejects each change.
+    pub(super) fn judge(&self, plan: &mut Plan) -> Known {
+        let Context { config, facts, .. } = self.cx;
+        if config.topology_changes == TopologyChanges::Never && self.has_other_topics() && self.has_manifest() {
+            let all = format_list(self.changes.iter().map(|change| &change.what));
+            plan.rejections.push(changed(format!("{CHANGES_DISABLED}: {all}")));
+        }
+        // Count the members before looking at the data. A member that leaves meanwhile may write more first.
+        if let Some(Change { what, .. }) = self.non_rolling_change()
+            && facts.has_members()?
+        {
+            let message = format!(
+                "{what}: the previous version is running or was killed less than a minute ago, and its results could be lost"
+            );
+            let error = changed(message).advised("stop all its instances, then start this version");
+            plan.wait.get_or_insert((error, config.startup_timeout));
+        }
+        self.check_removed_history(plan)?;
+        let at_risk = self
+            .changes
+            .iter()
+            .filter(|change| matches!(change.verdict, Verdict::Rejected { .. }));
+        facts.require_bounds(at_risk.filter_map(|change| self.old.stores.get(&change.name)?.changelog_topic()))?;
+        self.changes
+            .iter()
+            .try_for_each(|change| self.judge_change(change, plan))?;
+        // Without a stored manifest, most changes are not real. The group just does not know these details.
+        if !self.has_manifest() && (!self.has_other_topics() || self.old == Manifest::default()) {
+            plan.changes.clear();
+        }
+        Ok(())
+    }
+
+    fn judge_change(&self, change: &Change, plan: &mut Plan) -> Known {
+        let Change { name, what, verdict } = change;
+        match verdict {
+            Verdict::Compatible => plan.changes.push(change.to_string()),
+            Verdict::Migrated(how) => {
+                plan.changes.push(change.to_string());
+                plan.migrations.push((name.clone(), how));
+            }
+            Verdict::Rejected { .. } if self.accepts_all() => {
+                plan.warnings
+                    .push(format!("accepted because topology_changes is Always: {change}"));
+            }
+            Verdict::Rejected { risk, loss, remedy } => match risks::find(self, plan, name, *risk)? {
+                Some(found) => {
+                    let error = changed(format!("{what}: {loss} ({found}). Remedy: {remedy}")).advised(OVERRIDE_ADVICE);
+                    let is_topic = self.old.repartition_topics.contains(name) || self.new.history.contains_key(name);
+                    plan.rejections
+                        .push(if is_topic { error } else { error.store(&**name) });
+                }
+                None => {
+                    plan.assumes_no_other_version |= *risk == Risk::Conflict;
+                    plan.changes.push(format!("{what}; no data is affected"));
+                }
+            },
+        }
+        Ok(())
+    }
+
+    /// Returns a change that rules out a rolling upgrade. Such a change is safe only if the previous version writes
+    /// nothing more and is never assigned a task again.
+    pub(super) fn non_rolling_change(&self) -> Option<&Change> {
+        if self.accepts_all() || !self.has_manifest() {
+            return None;
+        }
+        let mut rollback = compare(&self.new, &self.old);
+        rollback.retain(|change| {
+            matches!(
+                change.verdict,
+                Verdict::Rejected {
+                    risk: Risk::OpenWindows,
+                    ..
+                }
+            ) && self.old.stores.contains_key(&change.name)
+        });
+        self.changes.iter().find(|change| match change.verdict {
+            // `risks::history_conflict` checks for running members itself.
+            Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
+            _ => rollback.iter().any(|back| back.name == change.name),
+        })
+    }
+
+    /// Rejects the removal of a topic's history during a warm start, which only the previous version can finish.
+    fn check_removed_history(&self, plan: &mut Plan) -> Known {
+        let removed = self
+            .old
+            .history
+            .keys()
+            .find(|topic| !self.new.history.contains_key(*topic));
+        let Some(topic) = removed.filter(|_| !self.accepts_all()) else {
+            return Ok(());
+        };
+        let history = HistoryPlan::prefix(&self.cx.config.application_id) + topic;
+        let (inputs, offsets) = (all_inputs(&plan.description), self.cx.facts.offsets()?);
+        let mut own = offsets
+            .values()
+            .filter(|o| inputs.iter().any(|input| *input == *o.partition.topic));
+        let has_begun = has_processed(offsets.values()) && offsets.keys().any(|p| *p.topic == history);
+        if has_begun && !own.all(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done)) {
+            let error = changed(format!(
+                "the topic {topic} has no history any more, but the warm start is not complete, so records would be \
+                 lost or counted twice"
+            ));
+            plan.rejections
+                .push(error.advised("run the previous version until it is ready, or run `millstream reset`"));
+        }
+        Ok(())
+    }
+}
+
+/// Adds the internal topics of a streams group to `manifest`. If no manifest was recorded, only the group knows them.
+fn complete_from_group(manifest: &mut Manifest, group: Option<&GroupDescription>, application_id: &str) {
+    let topology = group.and_then(|group| group.topology.as_ref());
+    for subtopology in topology.iter().flat_map(|topology| &topology.subtopologies) {
+        let repartitioned = &subtopology.repartition_source_topics;
+        manifest
+            .repartition_topics
+            .extend(repartitioned.iter().map(|topic| topic.name.clone()));
+        for topic in &subtopology.state_changelog_topics {
+            let name = topic
+                .name
+                .strip_prefix(application_id)
+                .and_then(|name| name.strip_prefix('-'));
+            let name = name
+                .and_then(|name| name.strip_suffix("-changelog"))
+                .unwrap_or(&topic.name);
+            let policy = topic.configs.iter().find(|(name, _)| name == "cleanup.policy");
+            let changelog = Changelog {
+                topic: topic.name.clone(),
+                cleanup_policy: policy.map(|(_, value)| value.clone()).unwrap_or_default(),
+            };
+            manifest.include(name, changelog, !repartitioned.is_empty());
+        }
+    }
+}
