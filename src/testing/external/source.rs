@@ -28,6 +28,8 @@ pub(super) struct Entry {
     pub(super) message: Message,
     pub(super) is_valid: bool,
     pub(super) state: State,
+    /// How often a queue has delivered the message.
+    deliveries: u32,
 }
 
 pub(super) struct Broker {
@@ -80,6 +82,7 @@ impl Broker {
                 message,
                 is_valid,
                 state: State::Due(0),
+                deliveries: 0,
             });
         }
     }
@@ -151,9 +154,11 @@ impl Cursor {
         let mut due: Vec<usize> = (0..entries.len()).filter(is_due).collect();
         let caught_up = due.len() <= max_messages;
         due.truncate(max_messages);
-        let mut repeated = 0;
+        let (mut repeated, mut redeliveries) = (0, 0);
         for n in due.iter().filter(|_| is_queue) {
-            let state = &mut entries[*n].state;
+            let Entry { state, deliveries, .. } = &mut entries[*n];
+            redeliveries = redeliveries.max(*deliveries);
+            *deliveries += 1;
             repeated += u64::from(*state != State::Due(0));
             *state = match state {
                 State::Due(_) => State::Due(now_us + LEASE_US),
@@ -165,6 +170,7 @@ impl Cursor {
             messages: due.iter().map(|n| entries[*n].message.clone()).collect(),
             position: (!is_queue).then(|| self.next.to_string().into()),
             caught_up,
+            redeliveries,
             ..Batch::default()
         };
         *systems.happened.entry("message redelivered").or_default() += repeated;
