@@ -65,6 +65,8 @@ pub(super) struct Simulation<'a> {
     script_errors: Option<Vec<(usize, crate::Error)>>,
     /// The errors with which instances rejected a deployment. `None` while a rejection would fail the simulation.
     rejections: Option<Vec<crate::Error>>,
+    /// Whether the deployment is a rolling restart. Only then may the group reject an instance that has started.
+    mixes_versions: bool,
 }
 
 impl<'a> Simulation<'a> {
@@ -126,6 +128,7 @@ impl<'a> Simulation<'a> {
             compacted: false,
             script_errors: None,
             rejections: None,
+            mixes_versions: false,
         })
     }
 
@@ -502,6 +505,11 @@ impl<'a> Simulation<'a> {
                     errors.push((index, error.clone()));
                 }
             } else if let (Some(errors), crate::ErrorKind::TopologyChanged) = (&mut self.rejections, error.kind()) {
+                if was_up && !self.mixes_versions {
+                    return Err(format!(
+                        "instance {index} rejected a deployment after start-up: {error}"
+                    ));
+                }
                 errors.push(error.clone());
             } else if !is_tolerated && !restarts_after(&self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));

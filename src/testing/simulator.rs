@@ -81,6 +81,10 @@ pub(super) struct Rollout {
     pub(super) kind: RolloutKind,
     /// The new partition counts, if the state moves.
     pub(super) grown: Vec<(String, i32)>,
+    /// The topics that are deleted while all instances are down.
+    pub(super) deleted: Vec<String>,
+    /// Whether the run fails if the version is rejected even after all instances have stopped.
+    pub(super) expects_acceptance: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,6 +184,8 @@ impl Simulator {
             version,
             kind,
             grown: Vec::new(),
+            deleted: Vec::new(),
+            expects_acceptance: false,
         });
         self
     }
@@ -191,6 +197,17 @@ impl Simulator {
     pub fn after_growing(mut self, topic: String, partitions: i32) -> Self {
         if let Some(rollout) = self.plan.rollouts.last_mut() {
             rollout.grown.push((topic, partitions));
+        }
+        self
+    }
+
+    /// Fails the run if the last [`try_deploy`](Self::try_deploy) is rejected after all instances have stopped and the
+    /// topics in `deleted` were deleted. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expecting_acceptance(mut self, deleted: Vec<String>) -> Self {
+        if let Some(rollout) = self.plan.rollouts.last_mut() {
+            (rollout.expects_acceptance, rollout.deleted) = (true, deleted);
         }
         self
     }

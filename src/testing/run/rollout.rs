@@ -32,8 +32,9 @@ impl Simulation<'_> {
             return self.start_all(&rollout.version).map(|()| true);
         }
         self.rejections = Some(Vec::new());
-        let has_rolled = rollout.kind == RolloutKind::Rolling && self.rolling_restart(&rollout.version)?;
-        let is_accepted = has_rolled || self.without_input(|sim| sim.replace(&rollout.version))?;
+        self.mixes_versions = rollout.kind == RolloutKind::Rolling;
+        let has_rolled = self.mixes_versions && self.rolling_restart(&rollout.version)?;
+        let is_accepted = has_rolled || self.without_input(|sim| sim.replace(rollout))?;
         self.rejections = None;
         lock(&self.world).count_event(match is_accepted {
             true => "deployment accepted",
@@ -85,8 +86,11 @@ impl Simulation<'_> {
 
     /// Restarts all instances with the new version, and returns whether it was accepted. A rejection must leave the
     /// cluster unchanged, and the previous version is then started again.
-    fn replace(&mut self, version: &Version) -> StepResult<bool> {
+    fn replace(&mut self, rollout: &Rollout) -> StepResult<bool> {
+        let version = &rollout.version;
         self.stop_all()?;
+        self.mixes_versions = false;
+        self.delete_topics(&rollout.deleted).map_err(|e| e.to_string())?;
         let (previous, before) = (self.plan.version(), self.checker.describe_offsets()?);
         self.rejections = Some(Vec::new());
         self.start_all(version)?;
@@ -94,11 +98,24 @@ impl Simulation<'_> {
         let Some(error) = self.rejections.iter().flatten().next().cloned() else {
             return Ok(true);
         };
+        if rollout.expects_acceptance {
+            return Err(format!("a deployment that must be accepted was rejected: {error}"));
+        }
         self.stop_all()?;
         if let Some(write) = self.checker.describe_offsets()?.symmetric_difference(&before).next() {
             return Err(format!("a deployment changed {write} before it was rejected: {error}"));
         }
         self.start_all(&previous).map(|()| false)
+    }
+
+    fn delete_topics(&self, topics: &[String]) -> crate::cluster::Result<()> {
+        for topic in self.cluster.topics().into_iter().filter(|topic| topics.contains(topic)) {
+            lock(&self.world).trace_event("operator", "deletes", || topic.clone());
+            self.cluster
+                .admin("operator")?
+                .delete_topics(&[topic], Duration::ZERO)?;
+        }
+        Ok(())
     }
 
     fn stop(&mut self, instances: std::ops::Range<usize>) -> StepResult {
