@@ -259,6 +259,9 @@ fn run_seeds(options: &Options) -> bool {
     report(&tally, start.elapsed().as_secs_f64());
     if let Some(mode) = Mode::of(options.from) {
         println!("{}", tally.pairs.report(mode == Mode::Ordered));
+        if mode == Mode::Changes {
+            println!("{}", tally.verdicts);
+        }
     }
     verdict(options, &tally)
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use millstream::testing::{Failure, Run};
 
-use super::combinations::{self, Combination, Mode, Pairs};
+use super::combinations::{self, Combination, Mode, Pairs, Verdicts};
 use super::{REQUIRED_EVENTS, Scenario, clean_shutdown, history, lifecycle, operators, scenario};
 use crate::history::{Invariant, Report, check};
 
@@ -46,6 +46,8 @@ pub struct Totals {
     pub happened: BTreeMap<&'static str, u64>,
     /// The pairs of operators that were covered by the randomly generated topologies that passed.
     pub pairs: Pairs,
+    /// The accepted and rejected deployments of those topologies.
+    pub verdicts: Verdicts,
     /// For each failed seed, `(scenario name, description of the violation)`.
     pub failures: BTreeMap<u64, (String, String)>,
 }
@@ -158,6 +160,8 @@ impl Totals {
             let run = combination.run(false).map(|[live, (backlog, compared)]| {
                 self.add_run(&live.0, live.1 + compared);
                 self.pairs.merge(combination.pairs());
+                self.verdicts.merge(combination.verdicts(&live.0));
+                self.verdicts.merge(combination.verdicts(&backlog));
                 Ok(backlog)
             });
             return self.add_checked(seed, mode.name(), "", run);
@@ -196,6 +200,7 @@ impl Totals {
         self.recoveries_ms.extend(other.recoveries_ms);
         self.failures.extend(other.failures);
         self.pairs.merge(other.pairs);
+        self.verdicts.merge(other.verdicts);
         merge_counts(&mut self.happened, other.happened);
         merge_counts(&mut self.scenarios, other.scenarios);
         merge_counts(&mut self.checked, other.checked);

@@ -158,6 +158,24 @@ fn further_combinations_equal_the_model() {
 }
 
 #[test]
+fn simultaneous_changes_are_rejected_or_give_the_results_of_the_model() {
+    let first = Mode::Changes.first_seed();
+    let verdicts = run_without_failure(first + 40..first + 300).verdicts;
+    for kind in [
+        "3 changes",
+        "key encoding, same partitions",
+        "key encoding, other partitions, unordered",
+        "store discarded with Always",
+        "store discarded with its changelog",
+    ] {
+        let [accepted, _] = verdicts.get(kind);
+        assert!(accepted > 0, "{kind}: {verdicts}");
+    }
+    let [_, rejected] = verdicts.get("key encoding, other partitions, ordered");
+    assert!(rejected > 0, "{verdicts}");
+}
+
+#[test]
 fn further_lifecycle_events_cause_no_loss_or_duplicates() {
     assert!(run_without_failure(lifecycle::FIRST_SEED + 40..lifecycle::FIRST_SEED + 100).compared > 0);
 }

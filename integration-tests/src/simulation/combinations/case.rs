@@ -7,10 +7,11 @@ use millstream::testing::{Faults, Run, Simulator};
 
 use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, guarantee, in_group, pick};
 use super::build::{self, MAX_DELAY_MS};
+use super::change::discard;
 use super::compare::compare;
 use super::ingress;
 use super::model::{self, Results};
-use super::plan::{Contract, Op, Plan, source_topic};
+use super::plan::{APPLICATION, Contract, Op, Plan, source_topic};
 
 /// The wall clock at the start of a simulation. All windows are aligned with it.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
@@ -103,9 +104,11 @@ impl Case<'_> {
             return compare(self.plan, self.results, run, origin);
         }
         let accepted = run.happened().get("deployment accepted").copied().unwrap_or(0);
-        let last = self.versions().swap_remove(accepted as usize);
-        let results = model::run(&last).ok_or("the last version has no defined results")?;
-        compare(&last, &results, run, origin).map_err(|difference| format!("in version {accepted}, {difference}"))
+        let versions = self.versions();
+        discard::check(&versions[..=accepted as usize], run)?;
+        let last = &versions[accepted as usize];
+        let results = model::run(last).ok_or("the last version has no defined results")?;
+        compare(last, &results, run, origin).map_err(|difference| format!("in version {accepted}, {difference}"))
     }
 
     fn config(&self, id: &str, draw: &mut SeedRng) -> StreamsConfig {
@@ -141,7 +144,10 @@ impl Case<'_> {
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
         // With a warm start, faults must continue while the history loads and until the live topic is being read.
         let faults_end_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
-        let (config, versions) = (in_group(self.config("app", draw), protocol, standbys), self.versions());
+        let (config, versions) = (
+            in_group(self.config(APPLICATION, draw), protocol, standbys),
+            self.versions(),
+        );
         let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version.exactly_once));
         let topology = build::topology(&versions[0], origin)?;
         let mut simulator = match plan.earlier_nodes {
@@ -149,15 +155,16 @@ impl Case<'_> {
                 .deploy(millis(faults_end_ms / 4 + draw.next_below(faults_end_ms / 2)), topology),
             None => Simulator::new(config(&versions[0]), topology),
         };
-        let (mut at_ms, is_rolling) = (0, plan.change.as_ref().is_some_and(|change| change.is_rolling));
-        for version in &versions[1..] {
-            at_ms += draw.next_below(faults_end_ms - at_ms);
-            let next = (config(version), build::topology(version, origin)?);
-            simulator = simulator.try_deploy(millis(at_ms), next, is_rolling);
+        let mut at_ms = 0;
+        if let Some(change) = &plan.change {
+            for (number, version) in versions.iter().enumerate().skip(1) {
+                at_ms += draw.next_below(faults_end_ms - at_ms);
+                simulator = change.deploy(simulator, at_ms, (&versions, number), config(version), origin)?;
+            }
         }
         if let Some(count) = plan.grows_to {
             at_ms = 1 + draw.next_below(faults_end_ms);
-            let config = in_group(self.config("grown", draw), protocol, standbys).move_state_from("app");
+            let config = in_group(self.config("grown", draw), protocol, standbys).move_state_from(APPLICATION);
             let topology = build::topology(&plan.with_partitions(count), origin)?;
             simulator = simulator.try_deploy(
                 millis(at_ms),
@@ -182,6 +189,9 @@ impl Case<'_> {
         let outputs = versions.iter().map(|version| version.with_branch().outputs());
         for (_, topic, _) in outputs.max_by_key(Vec::len).unwrap_or_default() {
             simulator = simulator.topic(topic, plan.output_partitions);
+        }
+        if versions[0].counter.is_some() {
+            simulator = simulator.topic(discard::COUNTS, 1);
         }
         for source in plan.sources() {
             simulator = simulator.topic(source_topic(source), plan.partitions_of(source));

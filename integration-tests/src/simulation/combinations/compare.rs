@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use millstream::testing::{Run, SeenRecord};
 
+use super::change::keys::Encoding;
 use super::functions::DELETED;
 use super::model::{Record, Results};
 use super::plan::{CLOSING_KEY, Contract, Defined, Key, OUTPUT, Op, OutputShape, Plan, late_topic};
@@ -106,7 +107,7 @@ fn has_unclosed_results(plan: &Plan, run: &Run) -> bool {
 }
 
 pub(super) fn decode_number(bytes: Option<&[u8]>) -> i64 {
-    bytes.map_or(DELETED, |bytes| bytes.try_into().map_or(i64::MIN, i64::from_be_bytes))
+    bytes.map_or(DELETED, |bytes| Encoding::decode(bytes).unwrap_or(i64::MIN))
 }
 
 pub(super) fn sequences(records: Vec<(i64, i64, i64)>, defined: Defined, closing_key: i64) -> Sequences {

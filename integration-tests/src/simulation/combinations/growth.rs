@@ -15,10 +15,7 @@ pub(super) fn plan(draw: &mut SeedRng) -> (Plan, Results) {
     loop {
         let mut plan = draw::plan(draw, contract).0.with_partitions(old);
         (plan.earlier_nodes, plan.closes_when_idle, plan.grows_to) = (None, false, Some(6));
-        // With equal or out-of-order timestamps, the processing order depends on the partitioning. Avoid both.
-        for n in 1..plan.input.len() {
-            plan.input[n].time = plan.input[n].time.max(plan.input[n - 1].time + 1);
-        }
+        plan.make_timestamps_increase();
         let Some(results) = draw::results(&plan).filter(|_| plan.nodes.iter().any(|node| always_has_store(node.op)))
         else {
             continue;

@@ -26,6 +26,7 @@ use millstream::testing::{Faults, Run, Simulator};
 use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, SeedRng};
 use case::{Adjust, Arrival, Case};
+pub use change::Verdicts;
 pub use coverage::Pairs;
 pub use driver::compare_driver_with_replay;
 use model::Results;
@@ -66,7 +67,7 @@ pub enum Mode {
     /// Strict order without caches: a replay writes the same rows to each partition as the live run, with any number of
     /// threads and however many rows it processes at a time.
     Replay,
-    /// A random change is deployed: it is rejected before any write, or the results are the model's.
+    /// Up to three random changes are deployed together: they are rejected before any write, or the results are the model's.
     Changes,
     /// The state moves from 2 or 4 to 6 partitions, with crashes: the results are those of a run that never moved.
     Moves,
@@ -161,7 +162,7 @@ impl Combination {
         let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
-            Mode::Changes => change::plan(&mut draw),
+            Mode::Changes => change::plan(&mut draw, seed - mode.first_seed()),
             Mode::Moves => growth::plan(&mut draw),
             _ => draw::plan(&mut draw, contract),
         };
@@ -178,6 +179,11 @@ impl Combination {
     /// Returns the pairs of consecutive operators in the topology.
     pub fn pairs(&self) -> Pairs {
         Pairs::of(&self.plan)
+    }
+
+    /// Returns the verdicts on the deployments of one of its runs.
+    pub fn verdicts(&self, run: &Run) -> Verdicts {
+        Verdicts::of(&self.plan, run)
     }
 
     /// Runs the topology with live input and with a backlog. Returns each run with the number of compared results.
@@ -198,6 +204,10 @@ impl Combination {
                 arrival,
             }
             .run(adjust, keeps_trace)
+            .map_err(|violation| match &plan.change {
+                Some(change) => format!("{violation} [{:?}: {change}]", plan.contract),
+                None => violation,
+            })
         };
         let (mut live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
         if Mode::of(*seed) == Some(Mode::Replay) {

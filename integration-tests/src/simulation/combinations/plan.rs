@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use super::change::{discard::Counter, keys::Encoding};
 use super::functions::{Algebra, Timers};
 
 /// The lowest key of a *closing record*. If only records advance time, the input ends with records whose timestamps are
@@ -180,6 +181,10 @@ impl Op {
         )
     }
 
+    pub(super) fn has_repartition_topic(self) -> bool {
+        self.repartitions() || matches!(self, Self::ForeignKey { .. })
+    }
+
     /// Returns whether the operator's output is produced by a different task than its input.
     pub(super) fn repartitions(self) -> bool {
         matches!(
@@ -243,6 +248,10 @@ pub(super) struct Plan {
     pub(super) branch: Vec<Node>,
     /// Whether each source stream is followed by a filter that keeps everything, which changes the generated names.
     pub(super) shifts_names: bool,
+    /// The application's serde, if it is not `I64Serde`. The input is always written with `I64Serde`.
+    pub(super) encoding: Option<Encoding>,
+    /// A store beside the path to the output, which a deployment discards.
+    pub(super) counter: Option<Counter>,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
     pub(super) ingress: super::ingress::Ingress,
     /// The input records, in offset order.
@@ -254,6 +263,21 @@ impl Plan {
         match self.nodes[source].op {
             Op::Source { partitions } => partitions,
             _ => self.partitions,
+        }
+    }
+
+    /// Returns the partition of a key in a repartition topic.
+    pub(super) fn internal_partition(&self, key: i64) -> i32 {
+        match self.encoding {
+            Some(encoding) => millstream::partition_of(&encoding.encode(key), self.partitions),
+            None => partition(key, self.partitions),
+        }
+    }
+
+    /// Removes equal and out-of-order timestamps, with which the processing order depends on the partitioning.
+    pub(super) fn make_timestamps_increase(&mut self) {
+        for n in 1..self.input.len() {
+            self.input[n].time = self.input[n].time.max(self.input[n - 1].time + 1);
         }
     }
 
@@ -286,6 +310,7 @@ impl Plan {
     }
 }
 
+pub(super) const APPLICATION: &str = "app";
 pub(super) const OUTPUT: &str = "out";
 
 pub(super) fn source_topic(node: usize) -> String {
@@ -310,7 +335,7 @@ impl fmt::Display for Plan {
         self.warm_start
             .iter()
             .try_for_each(|start| writeln!(f, "  {start:?}"))?;
-        self.change.iter().try_for_each(|change| writeln!(f, "  {change:?}"))?;
+        self.change.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
         for (n, node) in self.nodes.iter().enumerate() {
             if self.earlier_nodes == Some(n) {
                 writeln!(f, "  added by a deployment:")?;

@@ -65,6 +65,9 @@ impl TableKey for Windowed<i64> {
 /// Builds a topology of the plan's first `nodes` nodes. The node with the index `output` writes the output topic.
 fn build_topology(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<Topology, String> {
     let builder = StreamsBuilder::new();
+    if let Some(encoding) = plan.encoding {
+        builder.default_serde::<i64>(encoding);
+    }
     if plan.ordered {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
         builder.event_time(match plan.closes_when_idle {
@@ -90,6 +93,11 @@ fn build_topology(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64)
             write_output(plan, &added, origin);
         }
         built.push(added);
+    }
+    match (plan.counter, built.first()) {
+        (Some(counter), Some(BuiltNode::Stream(stream))) => counter.add_to(stream),
+        (Some(counter), Some(BuiltNode::Table(table))) => counter.add_to(&table.to_stream().map_values(|_| 0)),
+        _ => {}
     }
     builder.build().map_err(|error| error.to_string())
 }

@@ -92,7 +92,7 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
     }
     // Only an ordered topology under exactly-once determines which records are late. Other plans must have none.
     let results = model::run(plan).filter(|results| plan.contract == Contract::Ordered || results.late_updates == 0);
-    results.filter(|results| plan.change.iter().all(|change| change.is_defined(plan, results)))
+    results.filter(|_| plan.change.iter().all(|change| change.is_defined(plan)))
 }
 
 /// Appends a random operator to a random node, in a copy of the plan. Returns only the new nodes.
@@ -153,6 +153,8 @@ impl<'a> Generator<'a> {
             grows_to: None,
             branch: Vec::new(),
             shifts_names: false,
+            encoding: None,
+            counter: None,
             warm_start: None,
             ingress: Default::default(),
             input: Vec::new(),

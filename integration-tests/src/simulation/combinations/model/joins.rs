@@ -1,7 +1,7 @@
 //! The model of joins of streams and tables. `n` is always the index of a node, and side 0 is the left input.
 
 use super::super::functions::foreign_key;
-use super::super::plan::{Join, JoinType, Key, Op, partition};
+use super::super::plan::{Join, JoinType, Key, Op};
 use super::{Model, Record, WorkKind};
 
 impl Model<'_> {
@@ -106,7 +106,7 @@ impl Model<'_> {
         let cause = self.partition;
         for row in affected {
             // The task of the primary row writes every result of that row.
-            self.partition = partition(row.key.id, self.plan.partitions);
+            self.partition = self.plan.internal_partition(row.key.id);
             let other = self.states[n].logs[1]
                 .iter()
                 .find(|other| Some(other.key) == target(&row));

@@ -210,7 +210,7 @@ impl Model<'_> {
             let mut records = std::mem::take(&mut self.states[n].topic);
             records.sort_by_key(|(writer, _)| *writer);
             for (_, record) in records {
-                self.partition = partition(record.key.id, self.plan.partitions);
+                self.partition = self.plan.internal_partition(record.key.id);
                 match self.plan.nodes[n].op {
                     Op::Regroup { .. } => self.aggregate_group(n, record),
                     Op::ForeignKey { .. } => self.update_table(n, record, record.new),
