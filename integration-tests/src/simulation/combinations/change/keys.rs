@@ -2,7 +2,7 @@
 
 use millstream::dsl::serde::{Serde, SerdeError};
 
-use super::super::plan::{Contract, Node, Op, Plan};
+use super::super::plan::{Calls, Contract, Node, Op, Plan};
 use crate::simulation::scenarios::SeedRng;
 
 /// Writes a number as eight bytes and an optional field, and reads it with or without the field. The order of the keys
@@ -62,9 +62,20 @@ pub(super) fn changes_partitions(plan: &Plan) -> bool {
 pub(super) fn can_change(plan: &Plan) -> bool {
     // See the limits in `docs/rolling-features.md` and `docs/collections.md`.
     let keeps_old_keys = |node: &Node| matches!(node.op, Op::Rolling { .. } | Op::TopN { .. } | Op::Collections { .. });
-    !plan.nodes.iter().any(keeps_old_keys)
-        && (plan.partitions == 1
-            || (stays_copartitioned(plan) && !forwards_repartition_topic(plan, plan.nodes.len() - 1)))
+    let tolerates_other_partitions =
+        stays_copartitioned(plan) && !may_only_warn(plan) && !forwards_repartition_topic(plan, plan.nodes.len() - 1);
+    !plan.nodes.iter().any(keeps_old_keys) && (plan.partitions == 1 || tolerates_other_partitions)
+}
+
+/// Returns whether a repartition topic may feed a store whose own key serde stays the same. In an ordered topology, the
+/// manual allows a warning instead of a rejection for such a store.
+fn may_only_warn(plan: &Plan) -> bool {
+    let mut downstream = plan.nodes.iter().skip_while(|node| !node.op.repartitions());
+    downstream.any(|node| match node.op {
+        Op::Deduplicate { .. } => true,
+        Op::Async { calls, .. } => calls != Calls::Stateful,
+        _ => false,
+    })
 }
 
 /// Returns whether no operator combines a source topic with a repartition topic. The producers of the input keep their
