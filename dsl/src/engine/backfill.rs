@@ -1,5 +1,5 @@
 //! Runs a back-fill, which sends the rows of existing tables to the operators that a deployment has added.
-//! `topology/backfill.rs` plans it. Its progress is a mark: a named number that the task commits with its offsets.
+//! `topology/changes/backfill.rs` plans it. Its progress is a mark: a named number that the task commits with its offsets.
 //!
 //! The task takes no input during a back-fill, so its tables do not change and the number of rows sent is enough to
 //! resume. The task is built with a [`BackfillSwitch`] before each operator, which directs the rows to one new operator

@@ -114,7 +114,7 @@ struct Sink<K, V> {
     topic: Arc<str>,
     options: SinkOptions<K, V>,
     /// Whether the partition is chosen by hashing the key bytes of the input record, instead of the bytes that this
-    /// sink writes. Earlier releases partitioned in that way; see `topology/input_partitioning.rs`.
+    /// sink writes. Earlier releases partitioned in that way; see `topology/changes/input_partitioning.rs`.
     by_input_key: bool,
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,

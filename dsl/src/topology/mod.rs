@@ -1,16 +1,13 @@
 //! The immutable topology: nodes, stores, sub-topologies, internal topics, co-partition groups.
-mod added_features;
+mod analysis;
 mod assemble;
-mod backfill;
 mod build;
 mod call_site;
-mod changelog_order;
-mod clocks;
+#[doc(hidden)]
+pub mod changes;
 mod config;
-mod deadlines;
 mod describe;
 mod draw;
-mod dry_run;
 mod endpoints;
 mod error;
 mod event_time;
@@ -18,34 +15,23 @@ mod fingerprint;
 pub(crate) mod global_joins;
 mod graph_node;
 mod group;
-#[doc(hidden)]
-pub mod growth;
 mod history;
 mod holding;
-mod input_partitioning;
 mod instantiate;
 mod internal;
 pub(crate) mod java_hash;
 mod java_tree;
-mod keyed_inputs;
 pub(crate) mod keys;
-#[doc(hidden)]
-pub mod manifest;
 mod naming;
 pub(crate) mod node;
 mod optimize;
-mod ordering;
 mod origin;
 pub(crate) mod requests;
-mod returning;
-mod routes;
 mod serdes;
 mod source_errors;
 mod source_table;
 mod speed_dependence;
 mod store;
-mod time_dependence;
-mod time_flow;
 mod writer;
 
 use std::{collections::HashMap, sync::Arc};
@@ -56,6 +42,8 @@ pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 #[doc(hidden)]
 pub use assemble::{Assemble, AssembleError};
 use call_site::CallSite;
+#[doc(hidden)]
+pub use changes::{growth, manifest};
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 pub(crate) use deadlines::Ttl;
 #[doc(hidden)]
@@ -90,6 +78,8 @@ pub use time_dependence::InterleavingPlan;
 pub use crate::stream::TopologyBuilder;
 pub(crate) use writer::TopologyWriter;
 
+use analysis::{clocks, deadlines, keyed_inputs, ordering, routes, time_dependence, time_flow};
+use changes::{backfill, dry_run, returning};
 use node::Node;
 
 /// One connected part of the topology; one task per partition.

@@ -4,11 +4,11 @@
 //! back-fill, which sends the existing rows of a table to a new operator; see `engine/marks.rs`.
 use std::collections::BTreeSet;
 
-use super::{Topology, backfill::targets, node::Role};
 use crate::engine::{
     backfill::{DONE, TableRole},
     marks::Mark,
 };
+use crate::topology::{Topology, backfill::targets, node::Role};
 
 /// Entries of offset metadata that must not be used.
 pub struct OutdatedEntries {

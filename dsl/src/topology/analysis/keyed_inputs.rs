@@ -4,7 +4,7 @@
 //! group rejects a member that declares additional requirements. Their topics are checked at start-up instead.
 use std::collections::BTreeSet;
 
-use super::{
+use crate::topology::{
     InternalTopic, TopicRef, Topology, TopologyWriter,
     node::{ancestors, store_owner},
     time_flow::operator_parts,
@@ -30,7 +30,7 @@ impl Topology {
     }
 }
 
-pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
+pub(crate) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
     let (nodes, mut found) = (&writer.nodes, Vec::<KeyedInputs>::new());
     for store in writer.stores.iter().filter(|store| !store.repeats_output) {
         let Some(index) = store_owner(nodes, &store.spec.name) else {

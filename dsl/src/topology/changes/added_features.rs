@@ -5,8 +5,8 @@
 //! the mark as well, and the new task reads it from their offsets.
 use std::collections::BTreeSet;
 
-use super::{Subtopology, TopicRef, Topology, TopologyData, holding::reachable_from, node::Role};
 use crate::engine::{TaskGraph, marks::Mark};
+use crate::topology::{Subtopology, TopicRef, Topology, TopologyData, holding::reachable_from, node::Role};
 
 /// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
 /// offsets, using the partition time where the mark is missing.
@@ -23,7 +23,7 @@ impl TopologyData {
 
 impl TaskGraph {
     /// Returns the highest timestamp that the task had read from these topics when it was opened, or -1.
-    pub(super) fn time_read_from(&self, topics: &[TopicRef]) -> i64 {
+    pub(crate) fn time_read_from(&self, topics: &[TopicRef]) -> i64 {
         let times = self.context.marks.source_times.borrow();
         let read = self
             .sources()

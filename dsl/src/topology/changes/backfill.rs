@@ -11,14 +11,14 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    Topology, TopologyData,
-    node::{Node, ancestors, internal_sink, store_users},
-};
 use crate::engine::{
     ProcessError, ProcessErrorKind, TaskGraph,
     backfill::{BackfillJob, DONE, Route, SwitchPosition, TablePart, TableRole},
     marks::Mark,
+};
+use crate::topology::{
+    Topology, TopologyData,
+    node::{Node, ancestors, internal_sink, store_users},
 };
 
 const REBUILD_HINT: &str = "rebuild the state with `millstream reset` or a new application ID";
@@ -59,7 +59,7 @@ fn aggregation_stores(data: &TopologyData, sink: usize) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
+pub(crate) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
     let (mut targets, mut consumer_ids) = (BTreeMap::new(), Vec::new());
     for (index, part) in parts.iter().enumerate() {
         match (&part.role, &part.rows) {
@@ -245,7 +245,7 @@ impl Topology {
         self.plan_backfill_with(graph, replayed, None, is_exactly_once)
     }
 
-    pub(super) fn plan_backfill_with(
+    pub(crate) fn plan_backfill_with(
         &self,
         graph: &TaskGraph,
         replayed: &[Arc<str>],

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{
+use crate::topology::{
     InternalTopic, SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
     holding::async_settings,
     node::{Node, NodeKind, Role, descendants, internal_sink, is_internal, reachable, store_owner},
@@ -96,12 +96,12 @@ impl Topology {
 }
 
 /// Gives a repartition topic the name that it has in an ordered topology.
-pub(super) fn rename(topic: &mut InternalTopic) {
+pub(crate) fn rename(topic: &mut InternalTopic) {
     topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into();
 }
 
 /// Checks the settings, renames the repartition topics, and disables caches that would let commits decide the order.
-pub(super) fn prepare(writer: &mut TopologyWriter) {
+pub(crate) fn prepare(writer: &mut TopologyWriter) {
     if !writer.event_time.ordered {
         if !writer.event_time.slack.is_zero() || writer.event_time.max_delay.is_some() {
             writer.invalid_argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
@@ -184,7 +184,7 @@ impl Source {
 }
 
 /// Plans the lanes and writers, and adds a warning for each place where order cannot be guaranteed.
-pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -> OrderPlan {
+pub(crate) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -> OrderPlan {
     let mut plan = OrderPlan::default();
     if !writer.event_time.ordered {
         return plan;

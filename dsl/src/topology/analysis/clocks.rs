@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::StoreKind;
 
-use super::{
+use crate::topology::{
     Subtopology, TopicRef, TopologyWriter,
     deadlines::deadline_stores,
     holding::reachable_from,
@@ -19,22 +19,22 @@ use super::{
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeClock {
     /// How long upstream operators delay their results. The operator's time stays this far behind the lane's clock.
-    pub(super) lag_ms: i64,
+    pub(crate) lag_ms: i64,
     /// The lane whose clock the operator follows. `None` if the operator has no due work, in which case only its own
     /// records advance its time.
-    pub(super) lane: Option<usize>,
+    pub(crate) lane: Option<usize>,
 }
 
 /// The clocks by node index. An operator without an entry keeps the time rules of an unordered topology.
 pub(crate) type ClockPlan = BTreeMap<usize, NodeClock>;
 
 /// Whether the node is a `suppress` that waits for windows to close. It has no span, because the windows define it.
-pub(super) fn is_window_suppression(node: &Node) -> bool {
+pub(crate) fn is_window_suppression(node: &Node) -> bool {
     timing(node).is_some_and(|timing| timing.span_ms.is_none())
 }
 
 /// Returns the nodes that produce results when time passes.
-pub(super) fn nodes_with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
+pub(crate) fn nodes_with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
     let (nodes, flows) = (&writer.nodes, Flows::compute(&writer.nodes));
     let mut found = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
@@ -93,7 +93,7 @@ fn detached_from_clock(
     all
 }
 
-pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], order: &OrderPlan) -> ClockPlan {
+pub(crate) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], order: &OrderPlan) -> ClockPlan {
     if !writer.event_time.ordered {
         return ClockPlan::new();
     }
@@ -126,7 +126,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 /// candidate or a deduplication ID one millisecond before its operator stops needing that row.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
-pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
+pub(crate) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
     for store in subtopologies.iter_mut().flat_map(|subtopology| &mut subtopology.stores) {
         // The first user writes the store. The others are readers, or the other side of a join.
         let extra_retention_ms = store_users(nodes, &store.spec.name)

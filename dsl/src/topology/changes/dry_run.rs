@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
-use super::{Subtopology, Topology, instantiate::assemble_task};
 use crate::engine::{NoOutput, ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
+use crate::topology::{Subtopology, Topology, instantiate::assemble_task};
 
 /// The committed state of a task, as read from the cluster.
 pub struct CommittedTask {
@@ -46,7 +46,7 @@ impl Topology {
         })
     }
 
-    pub(super) fn build_empty_task(&self, subtopology: &Subtopology) -> Option<TaskGraph> {
+    pub(crate) fn build_empty_task(&self, subtopology: &Subtopology) -> Option<TaskGraph> {
         let stores = subtopology.stores.iter().chain(self.global_stores());
         let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
         let task_id: Arc<str> = format!("{}_0", subtopology.id).into();

@@ -8,7 +8,7 @@
 //! keep the input bytes in their stores and topics, as in earlier releases, and their keys are not migrated.
 use std::sync::Arc;
 
-use super::{Subtopology, TopicRef, Topology, TopologyWriter, node};
+use crate::topology::{Subtopology, TopicRef, Topology, TopologyWriter, node};
 
 impl TopologyWriter {
     /// Records that the sink of a repartition topic writes keys with the serde that has read them.
@@ -87,7 +87,7 @@ impl Topology {
     }
 
     /// Returns whether the stores of a node's sub-topology hold keys in the encoding of the input.
-    pub(super) fn keeps_input_keys(&self, node: usize) -> bool {
+    pub(crate) fn keeps_input_keys(&self, node: usize) -> bool {
         let mut subtopologies = self.subtopologies().iter();
         subtopologies
             .any(|subtopology| self.input_key_holders.contains(&subtopology.id) && subtopology.nodes.contains(&node))

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use millstream_state::{StoreIndex, StoreKind};
 
-use super::{
+use crate::topology::{
     Subtopology, TopicRef, Topology, TopologyData,
     node::{Node, NodeKind, Role, descendants, is_internal, reachable, store_owner},
     time_flow::timing,
@@ -56,7 +56,7 @@ impl TopologyData {
         })
     }
 
-    pub(super) fn depends_on_time(&self, node: &Node) -> bool {
+    pub(crate) fn depends_on_time(&self, node: &Node) -> bool {
         let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
         !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires_rows(node))
     }

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_state::{StoreKind, StoreSpec};
 
-use super::{
+use crate::topology::{
     KeyRoute, StoreBuilder, Subtopology, TopicRef, Topology,
     deadlines::deadline_stores,
     keys::{AnySerde, AsStored, Content, KeyCodec},

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millstream_state::StoreKind;
 
-use super::{
+use crate::topology::{
     StoreBuilder, Topology, TopologyData, TopologyWriter,
     holding::async_settings,
     manifest::{Kind, Settings},
@@ -49,7 +49,7 @@ impl StoreBuilder {
         self.ttl.is_some() || self.timer_keys.is_some()
     }
 
-    pub(super) fn has_event_time_deadlines(&self) -> bool {
+    pub(crate) fn has_event_time_deadlines(&self) -> bool {
         self.has_deadlines() && self.ttl.is_none_or(|ttl| !ttl.by_wall_clock)
     }
 
@@ -72,13 +72,13 @@ impl StoreBuilder {
 
 impl TopologyWriter {
     /// Whether the node uses a store with timers or an event-time TTL.
-    pub(super) fn has_deadlines(&self, node: &Node) -> bool {
+    pub(crate) fn has_deadlines(&self, node: &Node) -> bool {
         let mut own = self.stores.iter().filter(|store| node.uses(store));
         own.any(StoreBuilder::has_event_time_deadlines)
     }
 
     /// Checks the stores with a TTL, and gives them and the timer stores an index.
-    pub(super) fn add_time_indexes(&mut self) {
+    pub(crate) fn add_time_indexes(&mut self) {
         let stores = self.all_stores().filter(|store| store.has_deadlines());
         for store in stores.cloned().collect::<Vec<_>>() {
             if let Some(problem) = store.ttl_problem() {
@@ -93,20 +93,20 @@ impl TopologyWriter {
 }
 
 /// The position in the topology of a store with timers or a TTL. All numbers are node indices.
-pub(super) struct DeadlineStore<'a> {
-    pub(super) store: &'a StoreBuilder,
+pub(crate) struct DeadlineStore<'a> {
+    pub(crate) store: &'a StoreBuilder,
     /// The first node that uses the store.
-    pub(super) owner: usize,
-    pub(super) ancestors: BTreeSet<usize>,
-    pub(super) descendants: BTreeSet<usize>,
+    pub(crate) owner: usize,
+    pub(crate) ancestors: BTreeSet<usize>,
+    pub(crate) descendants: BTreeSet<usize>,
     /// The sources that advance the store's clock. The sources of the store's readers count too. In a stream-table
     /// join, for example, the table's rows must expire even if only the stream receives records.
-    pub(super) sources: Vec<usize>,
+    pub(crate) sources: Vec<usize>,
 }
 
 /// Returns the stores with timers or a TTL, in topology order. An operator's timers come before its TTLs, so that a
 /// timer still sees a row that expires at the same time.
-pub(super) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<DeadlineStore<'a>> {
+pub(crate) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<DeadlineStore<'a>> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
         let own = timed().filter(|store| nodes[n].uses(store));
@@ -137,7 +137,7 @@ fn holds_records(node: &Node) -> bool {
 }
 
 /// Registers the stores of a task before its operators are created.
-pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>) -> DeadlinesGuard {
+pub(crate) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>) -> DeadlinesGuard {
     let nodes = &data.nodes;
     for timed_store in deadline_stores(nodes, &data.stores) {
         let (store, owner) = (timed_store.store, timed_store.owner);
@@ -189,7 +189,7 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
 impl DeadlineStore<'_> {
     /// Registers the record caches and async operators that affect the store's deadlines. Returns the store's `Expiry`,
     /// which the task runs when time advances, or `None` if the task has no such store.
-    pub(super) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {
+    pub(crate) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {
         let own = cx
             .deadlines
             .select(|expiry| *expiry.rows.name() == *self.store.spec.name);

@@ -6,7 +6,7 @@ use std::{any::Any, sync::Arc};
 
 use millstream_state::Headers;
 
-use super::{
+use crate::topology::{
     InternalTopic, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
     keys::{AnySerde, KeyCodec},
     node::{Node, NodeKind},
@@ -23,7 +23,7 @@ pub(crate) struct Route {
     topic: InternalTopic,
     codec: Arc<dyn KeyCodec>,
     /// Returns the bytes to hash for a `K` or a `Windowed<K>`, where `K` is the topic's key type. Otherwise `None`.
-    pub(super) write: Box<WriteKey>,
+    pub(crate) write: Box<WriteKey>,
 }
 
 /// A [`Route`] of one application.
@@ -117,7 +117,7 @@ impl Topology {
     }
 
     /// Returns the topic of a source node, and its route if it has one.
-    pub(super) fn source_route(&self, node: &Node, application_id: &str) -> Option<(String, Option<KeyRoute>)> {
+    pub(crate) fn source_route(&self, node: &Node, application_id: &str) -> Option<(String, Option<KeyRoute>)> {
         let NodeKind::Source { topics, .. } = &node.kind else {
             return None;
         };

@@ -5,45 +5,45 @@
 //! downstream must lag by the same delay, or those records would be late.
 use std::collections::BTreeSet;
 
-use super::{
+use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
+use crate::topology::{
     Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
     deadlines::{DeadlineStore, deadline_stores},
     holding::reachable_from,
     node::{Node, NodeKind, Role, descendants, internal_sink},
 };
-use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 
 /// The timing properties of the records on an edge.
 #[derive(Clone, Default)]
-pub(super) struct Flow {
-    pub(super) lag_ms: i64,
+pub(crate) struct Flow {
+    pub(crate) lag_ms: i64,
     /// The number of topics between the application's input and the edge.
     stage: u32,
     /// The nearest windowed aggregations upstream. `span_ms` and `has_inclusive_end` describe their windows.
-    pub(super) windows: BTreeSet<usize>,
+    pub(crate) windows: BTreeSet<usize>,
     /// The time from a record's timestamp until all its windows have closed.
     span_ms: i64,
-    pub(super) has_inclusive_end: bool,
+    pub(crate) has_inclusive_end: bool,
     /// Source nodes of this sub-topology.
-    pub(super) sources: BTreeSet<usize>,
+    pub(crate) sources: BTreeSet<usize>,
     /// Nodes of this sub-topology that hold records back.
     delaying_nodes: BTreeSet<usize>,
     /// Source nodes, of any sub-topology, whose topics the application writes itself.
     self_written_sources: BTreeSet<usize>,
 }
 
-pub(super) struct Flows<'a> {
+pub(crate) struct Flows<'a> {
     nodes: &'a [Node],
     /// The flow into each node, once it has been computed.
     known: Vec<Option<Flow>>,
 }
 
-pub(super) fn timing(node: &Node) -> Option<&Timing> {
+pub(crate) fn timing(node: &Node) -> Option<&Timing> {
     node.processor()?.timing()
 }
 
 /// Returns the nodes that share a clock with this one, including itself: the sides of a join or the parts of a cogroup.
-pub(super) fn operator_parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+pub(crate) fn operator_parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
     let (own, store) = (&nodes[index], |node| timing(node).map(|timing| &timing.store));
     let is_part = move |other: &Node| match store(own) {
         Some(clock) => timing(other).is_some_and(|timing| timing.store == *clock),
@@ -68,7 +68,7 @@ fn topics(node: &Node) -> Vec<TopicRef> {
 }
 
 impl<'a> Flows<'a> {
-    pub(super) fn compute(nodes: &'a [Node]) -> Vec<Flow> {
+    pub(crate) fn compute(nodes: &'a [Node]) -> Vec<Flow> {
         let mut flows = Self {
             nodes,
             known: vec![None; nodes.len()],
@@ -143,7 +143,7 @@ impl<'a> Flows<'a> {
 }
 
 /// Returns the timed operators of a task in topology order. `hooks` has an entry for each node of the topology.
-pub(super) fn timed_nodes(
+pub(crate) fn timed_nodes(
     data: &TopologyData,
     cx: &TaskContext,
     hooks: &[Hooks],
@@ -256,7 +256,7 @@ fn schedule(
 impl TopologyWriter {
     /// Rejects `close_when_idle` for timed operators downstream of an unordered topic that the application writes. Such
     /// a topic can be empty while the tasks that write it lag.
-    pub(super) fn check_idle_time(&mut self) {
+    pub(crate) fn check_idle_time(&mut self) {
         if self.event_time.idle_delay().is_none() {
             return;
         }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use millstream_state::StoreKind;
 
-use super::{
+use crate::engine::mutants::is_injected;
+use crate::topology::{
     Topology,
     holding::async_settings,
     node::{reachable, store_owner, store_users},
 };
-use crate::engine::mutants::is_injected;
 
 impl Topology {
     /// Returns the rank of a store's changelog. A commit writes higher ranks first, and waits until they are
