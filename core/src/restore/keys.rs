@@ -10,7 +10,7 @@ use crate::{
     dsl::{
         engine::{RawRecord, Topology, repeats},
         serde::SerdeError,
-        topology::StoreKeys,
+        topology::{StoreKeys, changes},
     },
     error::{Error, ErrorKind, Result},
     state::{MergeValues, NoChangelog, Rekeying, StateError, StoreSpec, TaskDatabase, TaskState, unstaged},
@@ -35,7 +35,7 @@ pub fn keyed_stores<'a>(
 ) -> Vec<StoreKeys> {
     specs
         .into_iter()
-        .filter_map(|spec| topology.store_keys(spec, application_id))
+        .filter_map(|spec| changes::store_keys(topology, spec, application_id))
         .collect()
 }
 

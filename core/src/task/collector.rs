@@ -220,17 +220,14 @@ impl TaskCollector {
         for (target, store) in self.changelogs.iter_mut().zip(&stores) {
             if let Some(target) = target {
                 target.retention = RetentionGuard::of(store, may_write);
-                let rank = topology
-                    .changelog_rank(&store.spec.name)
-                    .filter(|_| !self.output.exactly_once);
-                target.held = rank.map(|rank| (rank, RefCell::default()));
-                target.new_timers_rank = topology.new_timers_rank(&store.spec.name);
-                target.affected_stores =
-                    rank.and_then(|_| topology.stores_affected_by(&store.spec.name))
-                        .map(|names| {
-                            let affected = (0..).zip(&stores).filter(|(_, store)| names.contains(&store.spec.name));
-                            affected.map(|(index, _)| StoreIndex(index)).collect()
-                        });
+                let order = topology.changelog_order(&store.spec.name);
+                target.new_timers_rank = order.and_then(|order| order.new_timers_rank());
+                let order = order.filter(|_| !self.output.exactly_once);
+                target.held = order.map(|order| (order.rank(), RefCell::default()));
+                target.affected_stores = order.and_then(|order| order.affected_stores()).map(|names| {
+                    let affected = (0..).zip(&stores).filter(|(_, store)| names.contains(&store.spec.name));
+                    affected.map(|(index, _)| StoreIndex(index)).collect()
+                });
             }
         }
         self

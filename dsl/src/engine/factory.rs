@@ -175,6 +175,8 @@ pub struct NodeScope<'a> {
     pub(crate) sink_topic: Option<Arc<str>>,
     /// The repartition topics that are partitioned by the key bytes of the input records.
     pub(crate) by_input_key: &'a [Arc<str>],
+    /// The repartition topics, by the name of their source node.
+    pub(crate) repartition_topics: &'a std::collections::HashMap<Arc<str>, super::InternalTopic>,
     pub(crate) hooks: &'a mut Hooks,
     /// The stores that the node may use.
     pub(crate) reachable: &'a [ReachableStore<'a>],

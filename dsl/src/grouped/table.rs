@@ -495,7 +495,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
                 parents,
                 sink_factory(options),
             );
-            writer.partitioned_by(source, &topic, &key);
+            writer.partitioned_by(source, &key);
             let read = source_factory(key, value, TimestampExtractor::Record);
             writer.add_source(source, SourceTopics::Internal(topic.clone()), None, read);
         };

@@ -24,8 +24,8 @@ use crate::{
         getter,
     },
     topology::{
-        StoreBuilder, TopologyWriter,
-        keys::{AnySerde, Content, KeyCodec, KeyFormat},
+        KeyRoute, StoreBuilder, TopologyWriter,
+        keys::{Content, KeyCodec, KeyFormat},
         manifest::{self, Setting, Settings},
     },
 };
@@ -119,9 +119,9 @@ impl<K: 'static> KeyCodec for BufferedKeys<K> {
     fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError> {
         Ok(stored.to_vec())
     }
-    fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
+    fn partition_key(&self, stored: &[u8], route: Option<&KeyRoute>) -> Result<Option<Vec<u8>>, SerdeError> {
         let key = RecordBuffer::key_in(stored).ok_or_else(|| SerdeError::new("too short for a buffered record"))?;
-        self.0.partition_key(key, route, topic)
+        self.0.partition_key(key, route)
     }
 }
 

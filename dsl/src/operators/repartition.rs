@@ -159,9 +159,9 @@ fn write_topic<K: 'static, V: 'static>(
         writer.add_sink(&names.sink, target, std::slice::from_ref(&names.filter), sink);
         let (key, value) = (plan.key.clone(), plan.value.clone());
         if plan.partitioner.is_none() {
-            writer.partitioned_by(source, &topic, &key);
+            writer.partitioned_by(source, &key);
             if plan.reuse_key_bytes && !key.has_unique_encoding() {
-                writer.record_key_preserving_sink(&names.sink, &topic.name);
+                writer.set_role(&names.sink, crate::topology::node::Role::KeyPreservingSink);
             }
         }
         let factory = if plan.forwards_key_bytes {

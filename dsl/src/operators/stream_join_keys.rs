@@ -4,7 +4,10 @@ use std::sync::Arc;
 use super::stream_join_outer::{parse_row_key, value_count};
 use crate::{
     serde::{SerdeError, SharedSerde},
-    topology::keys::{AnySerde, Content, KeyCodec, KeyFormat},
+    topology::{
+        KeyRoute,
+        keys::{Content, KeyCodec, KeyFormat},
+    },
 };
 
 pub(super) fn unmatched_keys<K: 'static>(key: &SharedSerde<K>) -> KeyFormat {
@@ -33,7 +36,7 @@ impl<K: 'static> KeyCodec for UnmatchedKeys<K> {
         Ok([&stored[..stored.len() - key.len()], &self.0.canonical(key)?].concat())
     }
 
-    fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
-        self.0.partition_key(parse_row_key(stored)?.key, route, topic)
+    fn partition_key(&self, stored: &[u8], route: Option<&KeyRoute>) -> Result<Option<Vec<u8>>, SerdeError> {
+        self.0.partition_key(parse_row_key(stored)?.key, route)
     }
 }

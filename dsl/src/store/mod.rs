@@ -23,6 +23,8 @@ pub use key_value::{KeyValueStore, TimestampedKeyValueStore, TimestampedKeyValue
 pub use list::ListStore;
 pub use map::MapStore;
 pub use queryable::{QueryKey, Queryable, RowFormat};
+#[doc(hidden)]
+pub use record_key::record_key;
 pub(crate) use session::session_of;
 pub use session::{SessionStore, SessionStoreWithHeaders};
 pub use value::{AggregationWithHeaders, TimedRow, ValueAndTimestamp, ValueTimestampHeaders};

@@ -8,8 +8,8 @@ use super::Store;
 use crate::{
     serde::{Serde, SerdeError, SharedSerde},
     topology::{
-        Builder, StoreBuilder,
-        keys::{AnySerde, KeyCodec},
+        Builder, KeyRoute, StoreBuilder,
+        keys::KeyCodec,
         manifest::{Kind, Settings},
     },
 };
@@ -117,8 +117,8 @@ impl<K: 'static> KeyCodec for TimerKeySerde<K> {
         append_name(name, &mut bytes);
         Ok(bytes)
     }
-    fn partition_key(&self, stored: &[u8], serde: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
-        self.0.partition_key(split(stored)?.0, serde, topic)
+    fn partition_key(&self, stored: &[u8], route: Option<&KeyRoute>) -> Result<Option<Vec<u8>>, SerdeError> {
+        self.0.partition_key(split(stored)?.0, route)
     }
 }
 

@@ -1,9 +1,8 @@
 //! Queries on stores that keep several rows per key.
-use std::{any::Any, rc::Rc, sync::Arc};
+use std::{any::Any, rc::Rc};
 
 use millstream_state::{KeyValueStore, StateError};
 
-use super::Topology;
 use crate::engine::BoxError;
 
 /// Builds the value of a key from its rows.
@@ -51,12 +50,4 @@ pub enum AssembleError {
 
 impl AssembleError {
     pub const NO_PREVIEW: Self = Self::Unsupported("only rolling features have a preview");
-}
-
-impl Topology {
-    /// Returns the assembler of a store, or `None` if the store has one row per key.
-    #[doc(hidden)]
-    pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {
-        self.any_store_named(store)?.assembler.clone()
-    }
 }

@@ -3,8 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
-    holding::async_settings,
-    node::{ancestors, descendants},
+    node::{ancestors, async_settings, descendants},
     optimize,
 };
 

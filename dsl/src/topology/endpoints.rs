@@ -1,7 +1,12 @@
-//! Lists a topology's source and sink topics with their serdes, for code that runs it without Kafka, such as a replay.
-use std::sync::Arc;
+//! Lists the topics that a topology reads and writes, with their serdes and purposes.
+use std::{sync::Arc, time::Duration};
 
-use super::{TopicRef, Topology, instantiate::assemble, node::NodeKind};
+use super::{
+    TopicRef, Topology,
+    instantiate::assemble,
+    node::{NodeKind, Role},
+    source_errors::own_errors,
+};
 use crate::{
     engine::{ProcessError, TaskEnvironment, TaskGraph},
     serde::TopicSerdes,
@@ -24,11 +29,7 @@ impl Topology {
         let nodes = self.inner.nodes.iter().enumerate();
         let topics = nodes.flat_map(|(index, node)| node.source_topics().into_iter().map(move |topic| (index, topic)));
         let source = |(index, topic): (usize, TopicRef)| SourceTopic {
-            subtopology: self
-                .subtopologies()
-                .iter()
-                .find(|s| s.nodes.contains(&index))
-                .map(|s| s.id),
+            subtopology: self.inner.subtopology_of(index).map(|s| s.id),
             serdes: match topic {
                 TopicRef::Internal(_) => None,
                 _ => self.inner.source_serdes.get(topic.name()).cloned(),
@@ -36,6 +37,45 @@ impl Topology {
             topic,
         };
         topics.map(source).collect()
+    }
+
+    /// Returns pairs of a dead-letter topic and a source topic or pattern, for the sources that set `dead_letters`.
+    pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
+        let mut found = Vec::new();
+        for node in &self.inner.nodes {
+            if let Some(dead_letters) = own_errors(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
+                let topics = node.source_topics().into_iter();
+                found.extend(topics.map(|topic| (dead_letters.clone(), topic.name().clone())));
+            }
+        }
+        found
+    }
+
+    /// Returns the topic of each versioned global table, and its lead time: the delay until a new version takes effect.
+    pub fn versioned_global_topics(&self) -> Vec<(Arc<str>, Duration)> {
+        let stores = self.inner.global_store_builders.iter();
+        let tables = stores.filter_map(|store| store.source_changelog.clone().zip(store.lead_ms));
+        tables
+            .map(|(topic, ms)| (topic, Duration::from_millis(ms.unsigned_abs())))
+            .collect()
+    }
+
+    /// Returns the sub-topologies that consist of a reply store, each with its topic of retries.
+    pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
+        self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
+            // Sources are sorted by name, so the `-reply` topic precedes the `-retries` topic. The sub-topology that
+            // reads the requests does not match this pattern, because the request topic is not internal.
+            [TopicRef::Internal(_), retries @ TopicRef::Internal(_)] => {
+                let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);
+                has_replies.then_some((part.id, retries))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns whether a repartition topic is partitioned by input bytes.
+    pub fn is_partitioned_by_input(&self, topic: &TopicRef) -> bool {
+        matches!(topic, TopicRef::Internal(topic) if self.by_input_key.contains(&topic.name))
     }
 
     /// Returns the topic and the serdes of each sink, except those of repartition topics. The topic is `None` if it is

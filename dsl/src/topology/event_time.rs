@@ -1,8 +1,6 @@
 //! How a topology treats event time: ordered repartition topics, and time that advances without input.
 use std::time::Duration;
 
-use super::Topology;
-
 /// Event-time settings of a topology, for [`StreamsBuilder::event_time`](crate::stream::StreamsBuilder::event_time).
 ///
 /// The default behaves like Kafka Streams: repartition topics are processed in arrival order, and only records advance time.
@@ -63,13 +61,5 @@ impl EventTime {
     #[doc(hidden)]
     pub fn idle_delay(&self) -> Option<Duration> {
         self.close_when_idle
-    }
-}
-
-impl Topology {
-    /// Returns the event-time settings that the topology was built with.
-    #[doc(hidden)]
-    pub fn event_time(&self) -> EventTime {
-        self.inner.event_time
     }
 }

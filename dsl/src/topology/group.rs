@@ -23,11 +23,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     }
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
-    let order_plan = super::ordering::plan(&mut writer, &subtopologies);
-    let clocks = super::clocks::plan(&mut writer, &subtopologies, &order_plan);
-    if writer.event_time != super::EventTime::default() {
-        super::clocks::extend_retention(&writer.nodes, &clocks, &mut subtopologies);
-    }
+    let analysis = super::Analysis::new(&mut writer, &mut subtopologies);
     Topology {
         merges: Arc::default(),
         by_input_key: Vec::new(),
@@ -35,14 +31,10 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(StoreBuilder::define).collect(),
             java_copartitions: java_copartitions(&writer),
-            order_plan,
-            history: writer.history.clone(),
-            request_exits: writer.request_exits.clone(),
-            clocks,
-            keyed_inputs: super::keyed_inputs::find(&writer),
+            analysis,
+            history: writer.history,
+            request_exits: writer.request_exits,
             nodes: writer.nodes,
-            hashed_sources: writer.hashed_sources,
-            key_preserving_sinks: writer.key_preserving_sinks,
             source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings: writer.warnings,

@@ -6,9 +6,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Builder, SinkTarget, TopicRef, Topology, TopologyWriter,
-    holding::{async_settings, reachable_from},
-    node::{Node, NodeKind, descendants},
+    Builder, SinkTarget, TopicRef, TopologyWriter,
+    node::{Node, NodeKind, async_settings, descendants, reachable_from, topic_readers, topics_read},
 };
 
 const DROPPED_HISTORY_WARNING: &str =
@@ -28,6 +27,7 @@ pub struct HistoryPlan {
     pub(crate) side_effect_processors: BTreeSet<Arc<str>>,
     /// The inner joins with a versioned global table.
     pub(crate) versioned_joins: BTreeSet<Arc<str>>,
+    stateful_topics: Vec<TopicRef>,
     pub(super) skipping: BTreeSet<Arc<str>>,
 }
 
@@ -56,6 +56,11 @@ impl HistoryPlan {
             .map(move |source| Self::prefix(application_id) + source)
     }
 
+    /// Whether the history of a source topic reaches a store before any repartition, so that its partition matters.
+    pub fn keeps_state_by_partition(&self, topic: &Arc<str>) -> bool {
+        self.stateful_topics.contains(&TopicRef::External(topic.clone()))
+    }
+
     pub(super) fn covers(&self, topic: &TopicRef) -> bool {
         matches!(topic, TopicRef::External(name) if self.topics.contains(name))
     }
@@ -65,22 +70,6 @@ impl Builder {
     /// Records whether a sink or an async operator receives history.
     pub(crate) fn opt_in(&mut self, name: &Arc<str>, takes_history: bool) {
         self.history.opted_in.extend(takes_history.then(|| name.clone()));
-    }
-}
-
-impl Topology {
-    #[doc(hidden)]
-    pub fn history_plan(&self) -> &HistoryPlan {
-        &self.inner.history
-    }
-
-    /// Whether the records of a source topic reach a store before any repartition, so that their partition matters.
-    #[doc(hidden)]
-    pub fn keeps_state_by_partition(&self, topic: &Arc<str>) -> bool {
-        let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
-        let sources = (0..nodes.len()).filter(|n| nodes[*n].source_topics().contains(&topic));
-        let mut downstream_nodes = sources.flat_map(|source| descendants(nodes, source));
-        downstream_nodes.any(|n| has_state(&nodes[n]))
     }
 }
 
@@ -123,6 +112,8 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         let message = "history_before requires builder.event_time(EventTime::ordered())";
         violations.push((nodes[*source].name.clone(), message));
     }
+    let reaches_state = |source: &usize| descendants(nodes, *source).iter().any(|n| has_state(&nodes[*n]));
+    writer.history.stateful_topics = topics_read(nodes, sources.into_iter().filter(reaches_state));
     writer.history.skipping = skipping.iter().map(|n| nodes[*n].name.clone()).collect();
     writer.warnings.extend(warnings);
     for (name, message) in violations {
@@ -135,8 +126,7 @@ fn missed_history_warning(writer: &TopologyWriter, index: usize) -> Option<Strin
     let nodes = &writer.nodes;
     let (first, remedy) = match &nodes[index].kind {
         NodeKind::Sink { target, .. } => {
-            let topic = target.topic()?;
-            let reader = nodes.iter().position(|node| node.source_topics().contains(&topic))?;
+            let reader = topic_readers(nodes, &target.topic()?).next()?;
             (reader, "use repartition() instead of writing and reading a topic")
         }
         _ => (

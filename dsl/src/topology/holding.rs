@@ -2,36 +2,21 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    TopicRef, Topology, TopologyWriter,
-    node::{Node, descendants, internal_sink, reachable, store_owner, store_users},
-    time_flow::timing,
+    TopologyWriter,
+    node::{
+        Node, async_settings, clock_users, descendants, internal_sink, reachable, reachable_from, store_owner,
+        store_users, timing,
+    },
 };
 use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
-
-/// Returns the ordering settings of an async operator, or `None` if the node is not an async operator.
-pub(super) fn async_settings(node: &Node) -> Option<Holding> {
-    node.processor()?.holding()
-}
 
 fn async_operators(nodes: &[Node]) -> impl Iterator<Item = (usize, Holding)> {
     (0..nodes.len()).filter_map(move |n| Some((n, async_settings(&nodes[n])?)))
 }
 
-/// Returns the nodes downstream, also through repartition topics.
-pub(super) fn reachable_from(nodes: &[Node], index: usize) -> BTreeSet<usize> {
-    let reads = |node: &Node, topic: &TopicRef| node.source_topics().contains(topic);
-    reachable(index, |n| match internal_sink(&nodes[n]) {
-        Some(topic) => (0..nodes.len()).filter(|other| reads(&nodes[*other], &topic)).collect(),
-        None => nodes[n].children.clone(),
-    })
-}
-
 /// Whether records reach `target`, or another part of the same join or cogroup, without passing through `async_node`.
 fn is_bypassed(nodes: &[Node], async_node: usize, target: usize) -> bool {
-    let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
-    let mut parts =
-        (0..nodes.len()).filter(|n| *n == target || (store(target).is_some() && store(*n) == store(target)));
-    parts.any(|part| has_other_path(nodes, async_node, part))
+    clock_users(nodes, target).any(|part| has_other_path(nodes, async_node, part))
 }
 
 /// Whether a source reaches `target` without passing `async_node`.
@@ -144,13 +129,5 @@ impl TopologyWriter {
              EventTime::ordered()",
             nodes[target].name
         ))
-    }
-}
-
-impl Topology {
-    /// Whether the topology has an async operator.
-    #[doc(hidden)]
-    pub fn has_async(&self) -> bool {
-        async_operators(&self.inner.nodes).next().is_some()
     }
 }

@@ -104,6 +104,7 @@ pub(super) fn assemble(
             sink: sink.and_then(|n| u32::try_from(n).ok()).map(SinkIndex),
             sink_topic: topic.map(|topic| topic.full_name(&application_id).into()),
             by_input_key: &topology.by_input_key,
+            repartition_topics: data.analysis.repartition_topics(),
             hooks: &mut hooks[index],
             reachable: &reachable_stores(data, &node.stores),
         };

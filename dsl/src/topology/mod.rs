@@ -40,14 +40,20 @@ use crate::engine::{ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
 
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 #[doc(hidden)]
+pub use analysis::{
+    changelog_order::ChangelogOrder,
+    keyed_inputs::KeyedInputs,
+    ordering::{Lane, OrderPlan, Writer},
+    routes::KeyRoute,
+    time_dependence::InterleavingPlan,
+};
+pub(crate) use analysis::{deadlines::Ttl, routes::Route};
+#[doc(hidden)]
 pub use assemble::{Assemble, AssembleError};
 use call_site::CallSite;
 #[doc(hidden)]
-pub use changes::{growth, manifest};
+pub use changes::{CommittedTask, OutdatedEntries, StoreKeys, growth, manifest};
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
-pub(crate) use deadlines::Ttl;
-#[doc(hidden)]
-pub use dry_run::CommittedTask;
 #[doc(hidden)]
 pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};
@@ -56,30 +62,17 @@ pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRol
 #[doc(hidden)]
 pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
-#[doc(hidden)]
-pub use keyed_inputs::KeyedInputs;
-#[doc(hidden)]
-pub use keys::StoreKeys;
 pub use node::{SinkTarget, SourceTopics};
-#[doc(hidden)]
-pub use ordering::{Lane, OrderPlan, Writer};
 pub use origin::StoreOrigin;
-#[doc(hidden)]
-pub use returning::OutdatedEntries;
-#[doc(hidden)]
-pub use routes::KeyRoute;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
 pub use store::StoreDefinition;
 pub(crate) use store::{StoreBuilder, persistent_spec};
-#[doc(hidden)]
-pub use time_dependence::InterleavingPlan;
 // Re-exported for compatibility.
 pub use crate::stream::TopologyBuilder;
 pub(crate) use writer::TopologyWriter;
 
-use analysis::{clocks, deadlines, keyed_inputs, ordering, routes, time_dependence, time_flow};
-use changes::{backfill, dry_run, returning};
+use analysis::{Analysis, deadlines, time_flow};
 use node::Node;
 
 /// One connected part of the topology; one task per partition.
@@ -108,7 +101,6 @@ pub(crate) struct TopologyData {
     pub(crate) globals: Vec<(u32, Vec<usize>)>,
     /// The topics of each co-partitioning requirement, as Kafka Streams would state it.
     pub(crate) java_copartitions: Vec<Vec<TopicRef>>,
-    pub(crate) keyed_inputs: Vec<KeyedInputs>,
     pub(crate) global_stores: Vec<StoreDefinition>,
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) global_store_builders: Vec<StoreBuilder>,
@@ -117,16 +109,19 @@ pub(crate) struct TopologyData {
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
-    pub(crate) order_plan: OrderPlan,
+    pub(crate) analysis: Analysis,
     pub(crate) history: HistoryPlan,
     /// The nodes that can delay a request or send it to another task, before it reaches `reply`; see `requests.rs`.
     pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
-    pub(crate) clocks: clocks::ClockPlan,
-    pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
-    /// The sinks that pass on keys unchanged, each with its repartition topic.
-    pub(crate) key_preserving_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
+}
+
+impl TopologyData {
+    /// Returns the sub-topology of a node, or `None` for a node of a global store.
+    fn subtopology_of(&self, node: usize) -> Option<&Subtopology> {
+        self.subtopologies.iter().find(|part| part.nodes.contains(&node))
+    }
 }
 
 /// The immutable result of `StreamsBuilder::build`: `Send + Sync`, cheap to clone.
@@ -282,6 +277,15 @@ impl Topology {
     /// ```
     pub fn describe_mermaid(&self) -> String {
         draw::mermaid(&self.inner)
+    }
+    /// Returns the [description](Self::describe) and the settings of every stateful operator, as JSON.
+    ///
+    /// Save it for each version: `millstream topology diff` compares two such files as start-up would.
+    #[must_use]
+    pub fn manifest(&self) -> String {
+        let mut manifest = changes::manifest_of(self, "APP");
+        manifest.description = Some(self.describe());
+        manifest.encode()
     }
     /// Returns the global stores. Every instance restores them from their `source_changelog` topics before it runs.
     ///

@@ -1,7 +1,7 @@
-//! Nodes of a topology: sources, processors, sinks.
+//! The graph of a topology: sources, processors and sinks, and the walks along their edges, stores and topics.
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::engine::{NodeFactory, SourceFactory};
+use crate::engine::{Holding, NodeFactory, SourceFactory, Timing};
 
 use super::{InternalTopic, OffsetReset, StoreBuilder, TopicRef};
 
@@ -79,6 +79,95 @@ pub(crate) struct Node {
     pub(crate) role: Role,
 }
 
+pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
+    node.sink_topic().filter(is_internal)
+}
+
+pub(super) fn is_internal(topic: &TopicRef) -> bool {
+    matches!(topic, TopicRef::Internal(_))
+}
+
+pub(super) fn timing(node: &Node) -> Option<&Timing> {
+    node.processor()?.timing()
+}
+
+/// Returns the ordering settings of an async operator, or `None` if the node is not an async operator.
+pub(super) fn async_settings(node: &Node) -> Option<Holding> {
+    node.processor()?.holding()
+}
+
+/// Whether the node is a `suppress` that waits for windows to close. It has no span, because the windows define it.
+pub(super) fn is_window_suppression(node: &Node) -> bool {
+    timing(node).is_some_and(|timing| timing.span_ms.is_none())
+}
+
+impl Node {
+    /// Returns the topics that the node reads. Only a source has any.
+    pub(crate) fn source_topics(&self) -> Vec<TopicRef> {
+        match &self.kind {
+            NodeKind::Source { topics, .. } => topics.refs(),
+            _ => Vec::new(),
+        }
+    }
+    /// Returns the topic that the node writes. Only a sink with a fixed topic has one.
+    pub(super) fn sink_topic(&self) -> Option<TopicRef> {
+        match &self.kind {
+            NodeKind::Sink { target, .. } => target.topic(),
+            _ => None,
+        }
+    }
+
+    /// Returns the node's factory, unless the node is a source or a sink.
+    pub(super) fn processor(&self) -> Option<&Arc<dyn NodeFactory>> {
+        match &self.kind {
+            NodeKind::Processor { factory } => Some(factory),
+            _ => None,
+        }
+    }
+
+    pub(super) fn uses(&self, store: &StoreBuilder) -> bool {
+        self.stores.contains(&store.spec.name)
+    }
+
+    /// Whether the node emits results later with their old timestamps, as `suppress` does.
+    pub(super) fn holds_results(&self) -> bool {
+        timing(self).is_some_and(|timing| timing.holds)
+    }
+
+    pub(super) fn is_sink(&self) -> bool {
+        matches!(self.kind, NodeKind::Sink { .. })
+    }
+
+    pub(crate) fn is_dynamic_sink(&self) -> bool {
+        self.is_sink() && self.sink_topic().is_none()
+    }
+    pub(crate) fn is_global_source(&self) -> bool {
+        matches!(&self.kind, NodeKind::Source { global: true, .. })
+    }
+}
+
+/// The kind of operator at a node. Build-time planning needs it, for example for `EventTime::ordered()`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Other,
+    /// Passes the updates of a table on unchanged.
+    ToStream,
+    /// Converts a stream to a table, which cannot be restored from a source topic.
+    ToTable,
+    /// Can forward several records for one input record, all with its key.
+    FlatMapValues,
+    /// Computes rolling features.
+    Rolling,
+    /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.
+    Requests,
+    /// A custom processor, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
+    Processor(Option<i64>),
+    /// The source of a repartition topic that has a custom partitioner.
+    CustomPartitioner,
+    /// A repartition sink that hashes keys with several encodings, and writes them with the serde that has read them.
+    KeyPreservingSink,
+}
+
 /// Returns the nodes that use a store, in topology order. The first one writes it.
 pub(crate) fn store_users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
     (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
@@ -122,14 +211,6 @@ pub(super) fn depth_first_upstream(nodes: &[Node], mut pending: Vec<usize>) -> V
     found
 }
 
-pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
-    node.sink_topic().filter(is_internal)
-}
-
-pub(super) fn is_internal(topic: &TopicRef) -> bool {
-    matches!(topic, TopicRef::Internal(_))
-}
-
 /// Returns the parents of a node. For a repartition source, these are the sinks of its topic.
 pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
     let read = nodes[index].source_topics();
@@ -140,62 +221,59 @@ pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
     }
 }
 
-impl Node {
-    /// Returns the topics that the node reads. Only a source has any.
-    pub(crate) fn source_topics(&self) -> Vec<TopicRef> {
-        match &self.kind {
-            NodeKind::Source { topics, .. } => topics.refs(),
-            _ => Vec::new(),
-        }
-    }
-    /// Returns the topic that the node writes. Only a sink with a fixed topic has one.
-    pub(super) fn sink_topic(&self) -> Option<TopicRef> {
-        match &self.kind {
-            NodeKind::Sink { target, .. } => target.topic(),
-            _ => None,
-        }
-    }
-
-    /// Returns the node's factory, unless the node is a source or a sink.
-    pub(super) fn processor(&self) -> Option<&Arc<dyn NodeFactory>> {
-        match &self.kind {
-            NodeKind::Processor { factory } => Some(factory),
-            _ => None,
-        }
-    }
-
-    pub(super) fn uses(&self, store: &StoreBuilder) -> bool {
-        self.stores.contains(&store.spec.name)
-    }
-
-    pub(super) fn is_sink(&self) -> bool {
-        matches!(self.kind, NodeKind::Sink { .. })
-    }
-
-    pub(crate) fn is_dynamic_sink(&self) -> bool {
-        self.is_sink() && self.sink_topic().is_none()
-    }
-    pub(crate) fn is_global_source(&self) -> bool {
-        matches!(&self.kind, NodeKind::Source { global: true, .. })
+/// Returns the children of a node. For a repartition sink, these are the sources of its topic.
+pub(super) fn children(nodes: &[Node], index: usize) -> Vec<usize> {
+    match internal_sink(&nodes[index]) {
+        Some(topic) => topic_readers(nodes, &topic).collect(),
+        None => nodes[index].children.clone(),
     }
 }
 
-/// The kind of operator at a node. Build-time planning needs it, for example for `EventTime::ordered()`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Other,
-    /// Passes the updates of a table on unchanged.
-    ToStream,
-    /// Converts a stream to a table, which cannot be restored from a source topic.
-    ToTable,
-    /// Can forward several records for one input record, all with its key.
-    FlatMapValues,
-    /// Computes rolling features.
-    Rolling,
-    /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.
-    Requests,
-    /// A custom processor, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
-    Processor(Option<i64>),
-    /// The source of a repartition topic that has a custom partitioner.
-    CustomPartitioner,
+/// Returns the nodes downstream, also through repartition topics.
+pub(super) fn reachable_from(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+    reachable(index, |n| children(nodes, n))
+}
+
+/// Returns a node and the nodes upstream of it, also through repartition topics.
+pub(super) fn with_upstream(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+    let upstream = reachable(index, |n| parents(nodes, n));
+    upstream.into_iter().chain([index]).collect()
+}
+
+/// Returns the children of a node in its task, and all users of the stores that it writes.
+pub(super) fn dependents(nodes: &[Node], index: usize) -> Vec<usize> {
+    let users = owned_stores(nodes, index).flat_map(|store| store_users(nodes, store));
+    users.chain(nodes[index].children.clone()).collect()
+}
+
+/// Returns the stores that a node writes.
+pub(super) fn owned_stores(nodes: &[Node], index: usize) -> impl Iterator<Item = &Arc<str>> {
+    let stores = nodes[index].stores.iter();
+    stores.filter(move |store| store_owner(nodes, store) == Some(index))
+}
+
+pub(super) fn topic_readers(nodes: &[Node], topic: &TopicRef) -> impl Iterator<Item = usize> {
+    (0..nodes.len()).filter(move |n| nodes[*n].source_topics().contains(topic))
+}
+
+/// Returns the topics of the sources among `indices`.
+pub(super) fn topics_read(nodes: &[Node], indices: impl IntoIterator<Item = usize>) -> Vec<TopicRef> {
+    indices.into_iter().flat_map(|n| nodes[n].source_topics()).collect()
+}
+
+/// Returns a node and those that share its clock, in topology order.
+pub(super) fn clock_users(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+    let clock = move |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
+    (0..nodes.len()).filter(move |n| *n == index || (clock(index).is_some() && clock(*n) == clock(index)))
+}
+
+/// Returns the nodes of the same operator, including this one: the sides of a join or the parts of a cogroup.
+pub(super) fn operator_parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+    let own = &nodes[index];
+    if timing(own).is_some() || own.stores.is_empty() || own.children.is_empty() {
+        return Vec::from_iter(clock_users(nodes, index)).into_iter();
+    }
+    // Without windows, the parts of a cogroup have only their store and their output in common.
+    let is_part = |n: &usize| nodes[*n].stores.first() == own.stores.first() && nodes[*n].children == own.children;
+    Vec::from_iter((0..nodes.len()).filter(is_part)).into_iter()
 }

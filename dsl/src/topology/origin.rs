@@ -1,11 +1,12 @@
-//! Traces a store to its input topics, which determine the task and instance that own a key.
-use std::sync::Arc;
+//! Looks up the stores of a topology: where their rows come from, and how they are read and merged.
+use std::{any::type_name, sync::Arc};
 
 use super::{
-    TopicRef, Topology,
-    node::{depth_first_upstream, store_users},
+    Assemble, StoreBuilder, TopicRef, Topology,
+    keys::{KeyFormat, Merge},
+    node::{depth_first_upstream, store_owner, store_users, topics_read},
 };
-use crate::serde::RowText;
+use crate::serde::{RowText, SerdeError, SharedSerde, write};
 
 /// The owner of a store's rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,18 +45,89 @@ impl Topology {
         if data.global_stores.iter().any(|global| *global.spec.name == *store) {
             return Some(StoreOrigin::Global);
         }
-        let contains_store = |stores: &[super::StoreDefinition]| stores.iter().any(|known| *known.spec.name == *store);
-        let subtopology = data.subtopologies.iter().find(|s| contains_store(&s.stores))?;
-        let users = store_users(&data.nodes, store).filter(|node| subtopology.nodes.contains(node));
-        let upstream = depth_first_upstream(&data.nodes, users.collect());
+        let subtopology = data.subtopology_of(store_owner(&data.nodes, store)?)?;
+        let upstream = depth_first_upstream(&data.nodes, store_users(&data.nodes, store).collect());
         Some(StoreOrigin::Tasks {
             subtopology: subtopology.id,
-            topics: upstream.iter().flat_map(|n| data.nodes[*n].source_topics()).collect(),
+            topics: topics_read(&data.nodes, upstream),
         })
     }
 
     /// Returns a text converter for a store's rows, or `None` if the store or its types are unknown.
     pub fn row_text(&self, store: &str) -> Option<Arc<dyn RowText>> {
         self.any_store_named(store)?.text.clone()
+    }
+
+    /// Sets how a store combines an older and a newer row that turn out to have equal keys.
+    ///
+    /// Such rows appear when stored keys are migrated to the current encoding of their serde. By default, a table keeps
+    /// the newer row, and an aggregation or a custom store stops the application. Names and topics do not change.
+    ///
+    /// # Errors
+    /// Fails if the topology has no such store with values of type `V`.
+    pub fn merge_equal_keys<V: 'static>(
+        mut self,
+        store: &str,
+        merge: impl Fn(V, V) -> V + Send + Sync + 'static,
+    ) -> Result<Self, String> {
+        let serde = self
+            .key_format(store)
+            .and_then(|keys| keys.value.as_ref()?.downcast_ref::<SharedSerde<V>>().cloned());
+        let serde = serde.ok_or_else(|| {
+            format!(
+                "the topology has no store `{store}` with values of type {}",
+                type_name::<V>()
+            )
+        })?;
+        let merge: Merge = Arc::new(move |older, newer| {
+            let (merged, mut bytes) = (merge(serde.deserialize(older)?, serde.deserialize(newer)?), Vec::new());
+            let is_present = write(&*serde, &merged, &mut bytes)?;
+            is_present
+                .then_some(bytes)
+                .ok_or_else(|| SerdeError::new("the merged value is null"))
+        });
+        Arc::make_mut(&mut self.merges).insert(store.into(), merge);
+        Ok(self)
+    }
+
+    /// Returns the assembler of a store, or `None` if the store has one row per key.
+    #[doc(hidden)]
+    pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {
+        self.any_store_named(store)?.assembler.clone()
+    }
+
+    /// Returns the topic of a source table or read-only store, whether or not that topic serves as its changelog.
+    #[doc(hidden)]
+    pub fn source_table_topic(&self, store: &str) -> Option<&Arc<str>> {
+        Some(&self.store_named(store)?.table_source.as_ref()?.topic)
+    }
+
+    /// Returns the operator and the store of each join with a global table.
+    #[doc(hidden)]
+    pub fn global_joins(&self) -> Vec<(&str, &str)> {
+        let nodes = self.inner.nodes.iter();
+        let joins = nodes.filter_map(|node| Some((&*node.name, node.processor()?.global_store()?)));
+        joins.collect()
+    }
+
+    /// Returns whether the stores of a node's sub-topology hold keys in the encoding of the input.
+    pub(super) fn keeps_input_keys(&self, node: usize) -> bool {
+        let subtopology = self.inner.subtopology_of(node);
+        subtopology.is_some_and(|subtopology| self.input_key_holders.contains(&subtopology.id))
+    }
+
+    pub(super) fn key_format(&self, store: &str) -> Option<&KeyFormat> {
+        self.any_store_named(store)?.keys.as_ref()
+    }
+
+    /// Returns the store of this name, unless it is a global store.
+    pub(crate) fn store_named(&self, name: &str) -> Option<&StoreBuilder> {
+        self.inner.stores.iter().find(|store| *store.spec.name == *name)
+    }
+
+    /// Returns the store of this name, which may be a global store.
+    pub(crate) fn any_store_named(&self, name: &str) -> Option<&StoreBuilder> {
+        let mut stores = self.inner.stores.iter().chain(&self.inner.global_store_builders);
+        stores.find(|store| *store.spec.name == *name)
     }
 }

@@ -2,13 +2,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    StoreBuilder, Topology, TopologyWriter,
-    holding::{async_settings, reachable_from},
+    StoreBuilder, TopologyWriter,
     manifest::Kind,
-    node::{Node, Role, internal_sink, store_owner},
-    time_flow::{operator_parts, timing},
+    node::{Node, Role, async_settings, internal_sink, operator_parts, reachable_from, store_owner, with_upstream},
 };
-use crate::engine::{Around, ProcessResult, TaskContext, TopicRef, WrappedRecord};
+use crate::engine::{Around, ProcessResult, TaskContext, WrappedRecord};
 
 /// A topic of requests. The first three fields are node names.
 #[derive(Clone)]
@@ -44,22 +42,6 @@ fn is_exit(node: &Node) -> bool {
     internal_sink(node).is_some() || async_settings(node).is_some() || matches!(node.role, Role::Processor(_))
 }
 
-impl Topology {
-    /// Returns the sub-topologies that consist of a reply store, each with its topic of retries.
-    #[doc(hidden)]
-    pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
-        self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
-            // Sources are sorted by name, so the `-reply` topic precedes the `-retries` topic. The sub-topology that
-            // reads the requests does not match this pattern, because the request topic is not internal.
-            [TopicRef::Internal(_), retries @ TopicRef::Internal(_)] => {
-                let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);
-                has_replies.then_some((part.id, retries))
-            }
-            _ => None,
-        })
-    }
-}
-
 impl TopologyWriter {
     /// Returns the source whose requests reach a `reply` with these parents, or records a violation.
     pub(crate) fn requests_before(&mut self, reply: &Arc<str>, parents: &[Arc<str>]) -> Option<RequestSource> {
@@ -80,9 +62,7 @@ impl TopologyWriter {
             return BTreeSet::new();
         };
         let after = reachable_from(&self.nodes, from).into_iter().chain([from]);
-        after
-            .filter(|n| *n == to || reachable_from(&self.nodes, *n).contains(&to))
-            .collect()
+        &BTreeSet::from_iter(after) & &with_upstream(&self.nodes, to)
     }
 
     /// Whether the task that reads a request also replies to it, before it reads the next request.
@@ -119,7 +99,7 @@ impl TopologyWriter {
     /// Disables the record caches of a node. Returns a reason if the node cannot forward one result per request.
     fn prepare_for_requests(&mut self, index: usize) -> Option<&'static str> {
         let nodes = &self.nodes;
-        if timing(&nodes[index]).is_some_and(|timing| timing.holds) {
+        if nodes[index].holds_results() {
             return Some(
                 "holds records until event time advances, and may merge them; use rolling(), or compute this in a table \
                  and join the requests with it",

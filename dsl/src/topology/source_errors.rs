@@ -1,13 +1,10 @@
 //! Decides which source's error handler and dead-letter topic apply to the records of each topic.
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
-use super::{
-    Topology,
-    node::{Node, NodeKind, parents, reachable},
-};
+use super::node::{Node, NodeKind, parents, with_upstream};
 use crate::engine::{ErrorsByTopic, SourceErrors};
 
-fn own_errors(node: &Node) -> Option<&SourceErrors> {
+pub(super) fn own_errors(node: &Node) -> Option<&SourceErrors> {
     match &node.kind {
         NodeKind::Source { factory, .. } => factory.errors(),
         _ => None,
@@ -16,7 +13,7 @@ fn own_errors(node: &Node) -> Option<&SourceErrors> {
 
 /// Returns the source whose records reach a node, if there is only one. Repartition topics are not sources.
 fn sole_source(nodes: &[Node], index: usize) -> Option<&Node> {
-    let upstream = reachable(index, |n| parents(nodes, n)).into_iter().chain([index]);
+    let upstream = with_upstream(nodes, index).into_iter();
     let mut origins = BTreeSet::from_iter(upstream.filter(|n| parents(nodes, *n).is_empty()));
     origins.pop_first().filter(|_| origins.is_empty()).map(|n| &nodes[n])
 }
@@ -34,22 +31,4 @@ pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) 
         }
     }
     found
-}
-
-impl Topology {
-    /// Returns pairs of a dead-letter topic and a source topic or pattern, for the sources that set `dead_letters`.
-    #[doc(hidden)]
-    pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
-        let mut found = Vec::new();
-        for node in &self.inner.nodes {
-            if let Some(dead_letters) = own_errors(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
-                found.extend(
-                    node.source_topics()
-                        .iter()
-                        .map(|topic| (dead_letters.clone(), topic.name().clone())),
-                );
-            }
-        }
-        found
-    }
 }

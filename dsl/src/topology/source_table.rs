@@ -16,12 +16,6 @@ impl Topology {
         self.store_named(store)?.table_source.as_ref()
     }
 
-    /// Returns the topic of a source table or read-only store, whether or not that topic serves as its changelog.
-    #[doc(hidden)]
-    pub fn source_table_topic(&self, store: &str) -> Option<&Arc<str>> {
-        self.table_source(store).map(|source| &source.topic)
-    }
-
     /// Builds only the source and the processor that fill such a store. Nothing downstream sees their records.
     #[doc(hidden)]
     pub fn build_source_table(

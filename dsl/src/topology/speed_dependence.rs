@@ -4,20 +4,15 @@ use std::collections::BTreeSet;
 use millstream_state::StoreKind;
 
 use super::{
-    TopicRef, TopologyWriter,
-    node::{Node, ancestors, internal_sink, is_internal, reachable, store_owner},
-    time_flow::timing,
+    TopologyWriter,
+    node::{ancestors, children, clock_users, dependents, is_internal, reachable, store_owner, timing},
 };
-
-fn internal_source(node: &Node) -> Option<TopicRef> {
-    node.source_topics().pop().filter(is_internal)
-}
 
 impl TopologyWriter {
     pub(super) fn warn_about_speed(&mut self) {
         let (mut unordered_topics, mut affected) = (Vec::new(), BTreeSet::new());
         for index in 0..self.nodes.len() {
-            let Some(topic) = internal_source(&self.nodes[index]) else {
+            let Some(topic) = self.nodes[index].source_topics().pop().filter(is_internal) else {
                 continue;
             };
             let (topic, operators) = (topic.name(), self.order_sensitive_operators_after(index));
@@ -77,25 +72,13 @@ impl TopologyWriter {
     /// Returns the order-sensitive operators that a source affects through records, internal topics and tables.
     fn order_sensitive_operators_after(&self, source: usize) -> BTreeSet<usize> {
         let nodes = &self.nodes;
-        let affected = reachable(source, |from| {
-            let topic = internal_sink(&nodes[from]);
-            let reads_topic = |n: usize| topic.is_some() && internal_source(&nodes[n]) == topic;
-            let reads_store =
-                |n: usize| n != from && nodes[n].stores.iter().any(|s| store_owner(nodes, s) == Some(from));
-            let readers = (0..nodes.len()).filter(|n| reads_topic(*n) || reads_store(*n));
-            readers.chain(nodes[from].children.clone()).collect()
-        });
+        let mut affected = reachable(source, |n| [children(nodes, n), dependents(nodes, n)].concat());
+        affected.remove(&source);
         // The sides of a join or cogroup share their clock, and count as one operator.
-        let clock = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
-        let first_side = |n: usize| {
-            (0..n)
-                .find(|side| clock(n).is_some() && clock(*side) == clock(n))
-                .unwrap_or(n)
-        };
         affected
             .into_iter()
             .filter(|n| self.is_order_sensitive(*n))
-            .map(first_side)
+            .filter_map(|n| clock_users(nodes, n).next())
             .collect()
     }
 

@@ -3,7 +3,7 @@ use std::{any::Any, collections::BTreeMap, sync::Arc};
 
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
-use super::{InternalTopic, StoreSource, Topology, manifest::Settings};
+use super::{InternalTopic, StoreSource, manifest::Settings};
 use crate::{serde::RowText, window::DAY_MS};
 
 /// A task's store and its changelog topic.
@@ -151,19 +151,6 @@ impl StoreBuilder {
         config.extend(duration.map(|(key, ms)| (key.to_owned(), ms.saturating_add(DAY_MS).to_string())));
         config.extend(self.topic_config.iter().cloned());
         config.into_iter().collect()
-    }
-}
-
-impl Topology {
-    /// Returns the store of this name, unless it is a global store.
-    pub(crate) fn store_named(&self, name: &str) -> Option<&StoreBuilder> {
-        self.inner.stores.iter().find(|store| *store.spec.name == *name)
-    }
-
-    /// Returns the store of this name, which may be a global store.
-    pub(crate) fn any_store_named(&self, name: &str) -> Option<&StoreBuilder> {
-        let mut stores = self.inner.stores.iter().chain(&self.inner.global_store_builders);
-        stores.find(|store| *store.spec.name == *name)
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     BuildError, CallSite, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, TopicRef, Topology,
     TopologyConfig, Violation, ViolationKind, group,
     naming::name_problem,
-    node::{Node, NodeKind, is_internal},
+    node::{Node, NodeKind, is_internal, owned_stores},
 };
 
 /// `sources` names source nodes that must be co-partitioned. `java_sources` names those that Kafka Streams would check.
@@ -50,9 +50,8 @@ pub(crate) struct TopologyWriter {
     /// Sources whose sub-topologies are numbered last, so that existing sub-topologies keep their IDs and local state.
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.
-    pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
+    pub(crate) hashed_sources: HashMap<Arc<str>, Arc<super::Route>>,
     pub(crate) rekeyed_outputs: HashSet<Arc<str>>,
-    pub(crate) key_preserving_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// The generated names of topics and stores, including stores that were not created.
     pub(crate) generated_names: Vec<Arc<str>>,
@@ -90,8 +89,7 @@ impl TopologyWriter {
     /// Returns the name by which the user knows a node, with its source line if that is known.
     pub(super) fn name_with_location(&self, index: usize) -> String {
         let node = &self.nodes[index];
-        let is_own = |store: &&Arc<str>| !self.nodes[..index].iter().any(|other| other.stores.contains(store));
-        let mut names = [&node.name].into_iter().chain(node.stores.iter().filter(is_own));
+        let mut names = [&node.name].into_iter().chain(owned_stores(&self.nodes, index));
         let name = names.find(|name| !has_generated_index(name)).unwrap_or(&node.name);
         let site = self.sites.get(&node.name).copied().unwrap_or_default();
         site.append_location(name.to_string())
@@ -273,28 +271,28 @@ impl TopologyWriter {
     /// `sources`. The topics of `java_sources` appear in `Topology::asked_copartition_groups`.
     pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], java_sources: &[Arc<str>]) {
         let replaced = |sources: &[Arc<str>]| {
-            let replaced = |source| self.replaced_sources.get(source).unwrap_or(source).clone();
-            let mut sources: Vec<_> = sources.iter().map(replaced).collect();
+            let mut sources = Vec::from_iter(sources.iter().map(|source| self.merged_source(source).clone()));
             sources.sort();
             sources.dedup();
             sources
         };
-        let mut actual = Vec::new();
-        sources
-            .iter()
-            .for_each(|source| self.add_actual_sources(source, &mut actual));
+        let actual = Vec::from_iter(sources.iter().flat_map(|source| self.actual_sources(source)));
         let rule = Copartition {
             sources: replaced(&actual),
             java_sources: replaced(java_sources),
         };
         self.copartitioned.push(rule);
     }
-    /// Appends the source, or the actual sources that it represents.
-    pub(super) fn add_actual_sources(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
+    /// Returns the source, or the actual sources that it represents.
+    pub(super) fn actual_sources(&self, source: &Arc<str>) -> Vec<Arc<str>> {
         match self.source_aliases.get(source) {
-            None => out.push(source.clone()),
-            Some(sources) => sources.iter().for_each(|source| self.add_actual_sources(source, out)),
+            None => vec![source.clone()],
+            Some(sources) => sources.iter().flat_map(|source| self.actual_sources(source)).collect(),
         }
+    }
+    /// Returns the source, or its replacement if the optimizer has merged its topic.
+    pub(super) fn merged_source<'a>(&'a self, source: &'a Arc<str>) -> &'a Arc<str> {
+        self.replaced_sources.get(source).unwrap_or(source)
     }
     /// Checks that the enforced partition counts of co-partitioned topics agree.
     fn check_copartitions(&mut self) {
@@ -372,7 +370,7 @@ impl TopologyWriter {
             self.check_explicit_names();
         }
         super::history::plan(&mut self);
-        super::ordering::prepare(&mut self);
+        super::analysis::ordering::prepare(&mut self);
         if self.violations.is_empty() && !self.nodes.iter().any(|n| matches!(n.kind, NodeKind::Source { .. })) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
         }

@@ -11,8 +11,8 @@ use crate::{
     cluster::OffsetToCommit,
     config::StreamsConfig,
     dsl::{
-        engine::{ProcessError, Subtopology, Topology},
-        topology::CommittedTask,
+        engine::{ProcessError, ProcessErrorKind, Subtopology, Topology},
+        topology::{CommittedTask, changes},
     },
     error::{Error, ErrorKind},
     runtime::source_tables::is_restored,
@@ -66,13 +66,22 @@ impl BackfillDryRun<'_> {
             }
         }
         let tasks = Vec::from_iter(tasks.into_values());
-        let obstacle = self.topology.backfill_obstacle(
+        let plan = changes::predict_backfill(
+            self.topology,
             subtopology,
             &tasks,
             &replayed,
             self.config.exactly_once(),
-            self.rows_move,
         );
+        let plan = plan.unwrap_or_default();
+        let message = "rows must move between partitions, and the deployment also adds an operator to a table; deploy \
+            the new key encoding alone first";
+        // A move and a back-fill must both come before any input.
+        let conflict = |_| *ProcessError::new(ProcessErrorKind::Other, &"back-fill".into(), message);
+        let obstacle = match self.rows_move {
+            true => plan.operator.map(conflict),
+            false => plan.obstacles.into_iter().next(),
+        };
         Ok(obstacle.map(backfill_error))
     }
 

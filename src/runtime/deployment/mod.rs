@@ -37,7 +37,7 @@ use crate::{
     config::{StreamsConfig, TopologyChanges},
     dsl::{
         engine::{OffsetReset, TopicRef, Topology},
-        topology::manifest::Manifest,
+        topology::{changes, manifest::Manifest},
     },
     error::{Error, ErrorKind, Result},
     membership::changes::{Changes, changes, forget_derived},
@@ -157,14 +157,14 @@ pub(crate) struct Deployment {
 impl Deployment {
     pub(crate) fn new(topology: &Topology, config: &Arc<StreamsConfig>, cluster: Arc<dyn Cluster>) -> Self {
         let declared = topology::describe(topology, config);
-        let has_routes = |part| !topology.input_routes(part, &config.application_id).is_empty();
+        let has_routes = |part| !changes::input_routes(topology, part, &config.application_id).is_empty();
         Self {
             has_unchecked_keys: topology.subtopologies().iter().any(has_routes),
             description: declared.clone(),
             declared,
             cluster,
             topology: topology.clone(),
-            manifest: topology.manifest_of(&config.application_id),
+            manifest: changes::manifest_of(topology, &config.application_id),
             stage: Stage::Inspect,
             group: None,
             copartitioning_checked: false,

@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 use super::{AttemptResult, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage};
 use crate::{
     cluster::OffsetToCommit,
-    dsl::{engine::Topology, topology::manifest::Manifest},
+    dsl::{
+        engine::Topology,
+        topology::{changes, manifest::Manifest},
+    },
     error::{Error, ErrorKind},
     task::CommittedMetadata,
 };
@@ -44,8 +47,8 @@ pub(super) fn corrections(
     for (_, store) in added.filter(|(_, store)| is_alone && store.task_inputs.iter().any(was_read)) {
         returning.extend(store.inputs.iter().filter(|topic| !was_read(topic)).map(String::as_str));
     }
-    let outdated = topology.outdated_entries(&stores, false);
-    let with_joins = (!returning.is_empty()).then(|| topology.outdated_entries(&stores, true));
+    let outdated = changes::outdated_entries(topology, &stores, false);
+    let with_joins = (!returning.is_empty()).then(|| changes::outdated_entries(topology, &stores, true));
     let correct = |offset: &OffsetToCommit| {
         let is_returning = returning.contains(&*offset.partition.topic);
         let outdated = with_joins.as_ref().filter(|_| is_returning).unwrap_or(&outdated);

@@ -22,8 +22,8 @@ use crate::{
     config::{StreamsConfig, TopologyChanges},
     dsl::{
         engine::{RawRecord, Topology},
-        topology::HistoryPlan,
         topology::manifest::{self, Change, Changelog, Manifest, Retired, Risk, Store, Verdict, compare},
+        topology::{HistoryPlan, changes},
     },
     error::{Error, ErrorKind},
     runtime::hash,
@@ -440,7 +440,7 @@ impl Review {
         if let Some(retired) = retired.filter(|_| matches!(risk, Risk::Rows | Risk::PendingRows))
             && retired.offsets == self.input_offset_sum(admin, &store)?
         {
-            let repeats = self.topology.aggregates_table(name) && has_rows(admin, &store)?;
+            let repeats = changes::aggregates_table(&self.topology, name) && has_rows(admin, &store)?;
             return Ok(repeats.then(|| {
                 "it has missed no input, but a back-fill would count the rows of its table again".to_owned()
             }));
@@ -565,7 +565,7 @@ impl Review {
         self.scan_and_count(admin, ranges, |found, partition, record| {
             let key = record.key.unwrap_or_default();
             let counts = misplaced.is_none_or(|(store, partitions)| {
-                let key = topology.record_key(store, key);
+                let key = crate::dsl::store::record_key(&topology, store, key);
                 key.is_some_and(|key| partition_of(&key, partitions) != partition)
             });
             match record.value.is_some() && counts {

@@ -223,7 +223,7 @@ impl Loader {
 
     /// Checks the source topic and creates the topics of the load. Returns the partition count.
     fn prepare(&mut self, admin: &mut ClusterAdmin<'_>, has_begun: bool, now: Now) -> AttemptResult<i32> {
-        if self.topology.keeps_state_by_partition(&self.source) {
+        if self.topology.history_plan().keeps_state_by_partition(&self.source) {
             self.sample
                 .take(&*self.cluster, admin, &self.config.application_id, &self.source)?;
         }

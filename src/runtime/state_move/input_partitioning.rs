@@ -5,7 +5,7 @@
 
 use super::{MoveRequest, reader::Offsets, survey::PlacementSurvey};
 use crate::{
-    dsl::engine::Subtopology,
+    dsl::{engine::Subtopology, topology::changes},
     error::{Error, ErrorKind, Result},
     task::{MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks},
 };
@@ -14,9 +14,9 @@ impl MoveRequest<'_> {
     /// Switches the sub-topology's repartition inputs to the old partitioning, if its existing rows require that.
     pub(super) async fn keep_input_partitioning(&mut self, subtopology: &Subtopology) -> Result<()> {
         let id = &self.reader.config.application_id;
-        let candidates = self.topology.inputs_with_source_keys(subtopology);
+        let candidates = changes::inputs_with_source_keys(&self.topology, subtopology);
         let candidates: Vec<String> = candidates.iter().map(|topic| topic.full_name(id)).collect();
-        let cannot_move = |topic: &String| self.topology.move_obstacle(subtopology, topic, id).is_some();
+        let cannot_move = |topic: &String| changes::move_obstacle(&self.topology, subtopology, topic, id).is_some();
         let (stores, unlogged) = self.routed_stores(subtopology);
         let is_undecided = !subtopology
             .sources
@@ -46,7 +46,7 @@ impl MoveRequest<'_> {
         }
         if keeps_old_partitioning {
             self.check_input_key_stores(subtopology, &candidates).await?;
-            self.topology.partition_by_input(subtopology);
+            changes::partition_by_input(&mut self.topology, subtopology);
         }
         self.is_required = was_required;
         Ok(())
@@ -57,7 +57,7 @@ impl MoveRequest<'_> {
     async fn check_input_key_stores(&mut self, subtopology: &Subtopology, topics: &[String]) -> Result<()> {
         let (id, holders) = (
             &self.reader.config.application_id,
-            self.topology.input_key_holders(subtopology),
+            changes::input_key_holders(&self.topology, subtopology),
         );
         if holders.is_empty() {
             return Ok(());

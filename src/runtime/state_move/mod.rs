@@ -31,7 +31,7 @@ use crate::{
     cluster::{ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     dsl::{
         engine::{Subtopology, Topology},
-        topology::StoreKeys,
+        topology::{StoreKeys, changes},
     },
     error::{Error, ErrorKind, Result},
     restore::keys::{check_placement, keyed_stores},
@@ -182,9 +182,8 @@ impl MoveRequest<'_> {
 
     fn check_obstacles(&self, subtopology: &Subtopology, changed: &BTreeSet<String>) -> Result<()> {
         for topic in changed {
-            if let Some(why) = self
-                .topology
-                .move_obstacle(subtopology, topic, &self.reader.config.application_id)
+            if let Some(why) =
+                changes::move_obstacle(&self.topology, subtopology, topic, &self.reader.config.application_id)
             {
                 let message = format!("the key encoding of {topic} has changed, and its rows cannot move: {why}");
                 return Err(Error::new(ErrorKind::TopologyChanged, message).advised(

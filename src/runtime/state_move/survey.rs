@@ -15,7 +15,7 @@ use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
         engine::{Subtopology, TopicRef, Topology, murmur2},
-        topology::{KeyRoute, StoreKeys},
+        topology::{KeyRoute, StoreKeys, changes},
     },
     error::Result,
     restore::{Finding, PlacementScan},
@@ -106,9 +106,7 @@ impl<'a> PlacementSurvey<'a> {
     /// Scans for misplaced rows and records. Skips the partitions of checked tasks unless `with_checked` is set.
     pub(super) async fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
-        let routes = self
-            .topology
-            .input_routes(self.subtopology, &reader.config.application_id);
+        let routes = changes::input_routes(self.topology, self.subtopology, &reader.config.application_id);
         let mut changelogs: Vec<Changelog<'_>> = Vec::new();
         for (keys, topic) in self.stores {
             changelogs.extend(self.partitions(topic).map(|range| (keys, range)));
@@ -157,7 +155,7 @@ impl<'a> PlacementSurvey<'a> {
         if sources.is_empty() {
             sources = self.upstream_topics();
         }
-        let routes = self.topology.input_routes(self.subtopology, id);
+        let routes = changes::input_routes(self.topology, self.subtopology, id);
         let routes: Vec<_> = routes.iter().filter(|(input, _)| topics.contains(input)).collect();
         let bounds = reader.bounds(&sources, reader.config.isolation())?.into_iter();
         let ranges = bounds.map(|(partition, all)| (partition, all.start.max(all.end - SAMPLE_RECORDS)..all.end));

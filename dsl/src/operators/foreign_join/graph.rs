@@ -14,7 +14,7 @@ use crate::{
         getter::{View, key_value},
     },
     topology::{
-        Builder, GraphNode, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
+        Builder, GraphNode, InternalTopic, Route, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
         keys::{self, Content, KeyFormat},
         manifest::{self, Settings},
     },
@@ -157,7 +157,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         });
         let topic = InternalTopic::repartition(&names.registration_topic, None);
         if partitioner.is_none() {
-            writer.partitioned_by(&names.registration_source, &topic, &self.foreign_key);
+            writer.partitioned_by(&names.registration_source, &self.foreign_key);
         }
         let sink = sink_factory(SinkOptions {
             key: nullable.clone(),
@@ -178,7 +178,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         writer.add_source(&names.registration_source, SourceTopics::Internal(topic), None, source);
     }
 
-    fn write_responders(self: &Arc<Self>, writer: &mut TopologyWriter, route: Option<keys::AnySerde>) {
+    fn write_responders(self: &Arc<Self>, writer: &mut TopologyWriter, route: Option<Arc<Route>>) {
         let (names, parts) = (&self.names, self.clone());
         let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
         let primary_key = (!self.key.has_unique_encoding()).then(|| primary.clone());

@@ -7,19 +7,16 @@ use crate::{
     engine::{NodeScope, ProcessError, murmur2},
     serde::SerdeError,
     table::faults,
-    topology::{
-        KeyRoute,
-        keys::{AnySerde, KeyCodec},
-    },
+    topology::{KeyRoute, Route, keys::KeyCodec},
 };
 
 /// Computes the partition of a primary row from its key. Holds `None` unless the row came through a repartition topic.
 pub(super) struct Router(Option<(KeyRoute, Arc<dyn KeyCodec>)>);
 
 impl Router {
-    pub(super) fn open(scope: &NodeScope<'_>, route: Option<&(AnySerde, Arc<dyn KeyCodec>)>) -> Self {
+    pub(super) fn open(scope: &NodeScope<'_>, route: Option<&(Arc<Route>, Arc<dyn KeyCodec>)>) -> Self {
         let application_id = scope.context().application_id();
-        let open = |route| KeyRoute::of(route, application_id, scope.by_input_key);
+        let open = |route| KeyRoute::of(route, application_id, scope.repartition_topics, scope.by_input_key);
         Self(route.and_then(|(route, primary)| Some((open(route)?, primary.clone()))))
     }
 
@@ -29,7 +26,7 @@ impl Router {
         let Some((route, primary)) = &self.0 else {
             return Ok(None);
         };
-        let bytes = route.partition_key_of(&**primary, primary_key);
+        let bytes = primary.partition_key(primary_key, Some(route));
         Ok(bytes.map_err(|e| faults::read(node, e))?.map(|bytes| murmur2(&bytes)))
     }
 }
@@ -59,7 +56,7 @@ impl KeyCodec for SubscriptionKeys {
         Ok(bytes)
     }
 
-    fn partition_key(&self, stored: &[u8], serde: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
-        self.foreign.partition_key(split(stored)?.0, serde, topic)
+    fn partition_key(&self, stored: &[u8], route: Option<&KeyRoute>) -> Result<Option<Vec<u8>>, SerdeError> {
+        self.foreign.partition_key(split(stored)?.0, route)
     }
 }

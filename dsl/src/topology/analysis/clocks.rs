@@ -6,51 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::StoreKind;
 
+use super::time_flow::{Flow, TimeFlow};
 use crate::topology::{
-    Subtopology, TopicRef, TopologyWriter,
-    deadlines::deadline_stores,
-    holding::reachable_from,
-    node::{Node, Role, store_users},
-    ordering::OrderPlan,
-    time_flow::{Flow, Flows, operator_parts, timing},
+    OrderPlan, Subtopology, TopicRef, TopologyWriter,
+    node::{Node, Role, is_window_suppression, operator_parts, reachable_from, store_users, timing},
 };
 
 /// How time reaches one operator.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NodeClock {
+pub(super) struct NodeClock {
     /// How long upstream operators delay their results. The operator's time stays this far behind the lane's clock.
-    pub(crate) lag_ms: i64,
+    pub(super) lag_ms: i64,
     /// The lane whose clock the operator follows. `None` if the operator has no due work, in which case only its own
     /// records advance its time.
-    pub(crate) lane: Option<usize>,
+    pub(super) lane: Option<usize>,
 }
 
 /// The clocks by node index. An operator without an entry keeps the time rules of an unordered topology.
-pub(crate) type ClockPlan = BTreeMap<usize, NodeClock>;
-
-/// Whether the node is a `suppress` that waits for windows to close. It has no span, because the windows define it.
-pub(crate) fn is_window_suppression(node: &Node) -> bool {
-    timing(node).is_some_and(|timing| timing.span_ms.is_none())
-}
-
-/// Returns the nodes that produce results when time passes.
-pub(crate) fn nodes_with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
-    let (nodes, flows) = (&writer.nodes, Flows::compute(&writer.nodes));
-    let mut found = BTreeSet::new();
-    for (index, node) in nodes.iter().enumerate() {
-        found.extend(timing(node).filter(|timing| timing.holds).map(|_| index));
-        // A window must close with its `suppress`, or a late record would cause a second final result.
-        if is_window_suppression(node) {
-            found.extend(&flows[index].windows);
-        }
-    }
-    for timed in deadline_stores(nodes, &writer.stores) {
-        if timed.store.has_event_time_deadlines() {
-            found.insert(timed.owner);
-        }
-    }
-    found
-}
+pub(super) type ClockPlan = BTreeMap<usize, NodeClock>;
 
 fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
     let sources = operator_parts(nodes, index).flat_map(|part| &flows[part].sources);
@@ -93,15 +66,20 @@ fn detached_from_clock(
     all
 }
 
-pub(crate) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], order: &OrderPlan) -> ClockPlan {
+pub(super) fn plan(
+    writer: &mut TopologyWriter,
+    subtopologies: &[Subtopology],
+    order: &OrderPlan,
+    time: &TimeFlow,
+) -> ClockPlan {
     if !writer.event_time.ordered {
         return ClockPlan::new();
     }
-    let (flows, due_work_nodes) = (Flows::compute(&writer.nodes), nodes_with_due_work(writer));
+    let (flows, due_work_nodes) = (&time.flows, &time.due_work_nodes);
     let lanes: Vec<_> = (0..flows.len())
-        .map(|n| lanes(&writer.nodes, &flows, order, n))
+        .map(|n| lanes(&writer.nodes, flows, order, n))
         .collect();
-    let detached_from_clock = detached_from_clock(writer, subtopologies, &due_work_nodes, |n| lanes[n].len() == 1);
+    let detached_from_clock = detached_from_clock(writer, subtopologies, due_work_nodes, |n| lanes[n].len() == 1);
     let nodes = &writer.nodes;
     let clock = |index: usize| {
         let lag_ms = operator_parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
@@ -126,7 +104,7 @@ pub(crate) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 /// candidate or a deduplication ID one millisecond before its operator stops needing that row.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
-pub(crate) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
+pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
     for store in subtopologies.iter_mut().flat_map(|subtopology| &mut subtopology.stores) {
         // The first user writes the store. The others are readers, or the other side of a join.
         let extra_retention_ms = store_users(nodes, &store.spec.name)

@@ -6,10 +6,9 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use millstream_state::StoreKind;
 
 use crate::topology::{
-    StoreBuilder, Topology, TopologyData, TopologyWriter,
-    holding::async_settings,
+    StoreBuilder, TopologyData, TopologyWriter,
     manifest::{Kind, Settings},
-    node::{Node, NodeKind, ancestors, descendants, reachable, store_owner, store_users},
+    node::{Node, NodeKind, ancestors, async_settings, descendants, reachable, store_owner, store_users},
 };
 use crate::{
     engine::{
@@ -49,7 +48,7 @@ impl StoreBuilder {
         self.ttl.is_some() || self.timer_keys.is_some()
     }
 
-    pub(crate) fn has_event_time_deadlines(&self) -> bool {
+    pub(super) fn has_event_time_deadlines(&self) -> bool {
         self.has_deadlines() && self.ttl.is_none_or(|ttl| !ttl.by_wall_clock)
     }
 
@@ -93,20 +92,20 @@ impl TopologyWriter {
 }
 
 /// The position in the topology of a store with timers or a TTL. All numbers are node indices.
-pub(crate) struct DeadlineStore<'a> {
-    pub(crate) store: &'a StoreBuilder,
+pub(super) struct DeadlineStore {
+    pub(super) store: StoreBuilder,
     /// The first node that uses the store.
-    pub(crate) owner: usize,
-    pub(crate) ancestors: BTreeSet<usize>,
-    pub(crate) descendants: BTreeSet<usize>,
+    pub(super) owner: usize,
+    ancestors: BTreeSet<usize>,
+    pub(super) descendants: BTreeSet<usize>,
     /// The sources that advance the store's clock. The sources of the store's readers count too. In a stream-table
     /// join, for example, the table's rows must expire even if only the stream receives records.
-    pub(crate) sources: Vec<usize>,
+    pub(super) sources: Vec<usize>,
 }
 
 /// Returns the stores with timers or a TTL, in topology order. An operator's timers come before its TTLs, so that a
 /// timer still sees a row that expires at the same time.
-pub(crate) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<DeadlineStore<'a>> {
+pub(super) fn deadline_stores(nodes: &[Node], stores: &[StoreBuilder]) -> Vec<DeadlineStore> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
         let own = timed().filter(|store| nodes[n].uses(store));
@@ -114,11 +113,11 @@ pub(crate) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) ->
             .chain(nodes[n].parents.clone())
             .collect()
     };
-    let timed_store = |store: &'a StoreBuilder| {
+    let timed_store = |store: &StoreBuilder| {
         let owner = store_owner(nodes, &store.spec.name)?;
         let upstream_nodes = reachable(owner, inputs).into_iter();
         Some(DeadlineStore {
-            store,
+            store: store.clone(),
             owner,
             ancestors: ancestors(nodes, owner),
             descendants: descendants(nodes, owner),
@@ -127,20 +126,16 @@ pub(crate) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) ->
                 .collect(),
         })
     };
-    let mut deadline_stores: Vec<DeadlineStore<'a>> = timed().filter_map(timed_store).collect();
+    let mut deadline_stores: Vec<DeadlineStore> = timed().filter_map(timed_store).collect();
     deadline_stores.sort_by_key(|timed_store| (timed_store.owner, timed_store.store.ttl.is_some()));
     deadline_stores
-}
-
-fn holds_records(node: &Node) -> bool {
-    async_settings(node).is_some() || super::time_flow::timing(node).is_some_and(|timing| timing.holds)
 }
 
 /// Registers the stores of a task before its operators are created.
 pub(crate) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>) -> DeadlinesGuard {
     let nodes = &data.nodes;
-    for timed_store in deadline_stores(nodes, &data.stores) {
-        let (store, owner) = (timed_store.store, timed_store.owner);
+    for timed_store in &data.analysis.time.deadline_stores {
+        let (store, owner) = (&timed_store.store, timed_store.owner);
         if !members.contains(&owner) {
             continue;
         }
@@ -148,7 +143,8 @@ pub(crate) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
             continue;
         };
         let upstream = timed_store.ancestors.iter().map(|n| &nodes[*n]);
-        let delaying_nodes: Vec<&Node> = upstream.filter(|node| holds_records(node)).collect();
+        let holds_records = |node: &&Node| async_settings(node).is_some() || node.holds_results();
+        let delaying_nodes: Vec<&Node> = upstream.filter(holds_records).collect();
         let is_delayed = !delaying_nodes.is_empty();
         let drivers = if is_delayed {
             store_users(nodes, &store.spec.name).collect()
@@ -156,7 +152,11 @@ pub(crate) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
             timed_store.sources.clone()
         };
         let (ttl, clock) = (store.ttl, Rc::<Clock>::default());
-        let follows_clock = data.clocks.get(&owner).is_some_and(|clock| clock.lane.is_some());
+        let follows_clock = data
+            .analysis
+            .clocks
+            .get(&owner)
+            .is_some_and(|clock| clock.lane.is_some());
         // A *gate* handles due deadlines before it lets a record pass. It is not needed for event-time deadlines that
         // an ordered topology schedules itself.
         let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_wall_clock);
@@ -186,10 +186,10 @@ pub(crate) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
     DeadlinesGuard(cx.clone())
 }
 
-impl DeadlineStore<'_> {
+impl DeadlineStore {
     /// Registers the record caches and async operators that affect the store's deadlines. Returns the store's `Expiry`,
     /// which the task runs when time advances, or `None` if the task has no such store.
-    pub(crate) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {
+    pub(super) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {
         let own = cx
             .deadlines
             .select(|expiry| *expiry.rows.name() == *self.store.spec.name);
@@ -206,13 +206,5 @@ impl DeadlineStore<'_> {
             }
         }
         own.into_iter().next()
-    }
-}
-
-impl Topology {
-    /// Whether the topology has timers or a TTL.
-    #[doc(hidden)]
-    pub fn has_deadlines(&self) -> bool {
-        self.inner.stores.iter().any(StoreBuilder::has_deadlines)
     }
 }

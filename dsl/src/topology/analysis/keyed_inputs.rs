@@ -5,9 +5,8 @@
 use std::collections::BTreeSet;
 
 use crate::topology::{
-    InternalTopic, TopicRef, Topology, TopologyWriter,
-    node::{ancestors, store_owner},
-    time_flow::operator_parts,
+    InternalTopic, TopicRef, TopologyWriter,
+    node::{ancestors, operator_parts, store_owner, topics_read},
 };
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
@@ -23,23 +22,14 @@ pub struct KeyedInputs {
     pub is_required: bool,
 }
 
-impl Topology {
-    #[doc(hidden)]
-    pub fn keyed_inputs(&self) -> &[KeyedInputs] {
-        &self.inner.keyed_inputs
-    }
-}
-
-pub(crate) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
+pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
     let (nodes, mut found) = (&writer.nodes, Vec::<KeyedInputs>::new());
     for store in writer.stores.iter().filter(|store| !store.repeats_output) {
         let Some(index) = store_owner(nodes, &store.spec.name) else {
             continue;
         };
-        let upstream: BTreeSet<usize> = operator_parts(nodes, index)
-            .flat_map(|part| ancestors(nodes, part))
-            .collect();
-        let topics: Vec<_> = upstream.into_iter().flat_map(|n| nodes[n].source_topics()).collect();
+        let upstream = operator_parts(nodes, index).flat_map(|part| ancestors(nodes, part));
+        let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
         let is_required = writer.keyed_operators.contains(&nodes[index].name);
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
         if topics.len() > 1 && !found.iter().any(is_known) {

@@ -1,9 +1,119 @@
-//! Properties of a finished graph.
+//! Derives ordering, clocks, deadlines and routes from the graph, once its topic names are final.
 pub(super) mod changelog_order;
-pub(super) mod clocks;
+mod clocks;
 pub(super) mod deadlines;
 pub(super) mod keyed_inputs;
 pub(super) mod ordering;
 pub(super) mod routes;
 pub(super) mod time_dependence;
 pub(super) mod time_flow;
+
+use std::{collections::HashMap, sync::Arc};
+
+use super::{
+    ChangelogOrder, EventTime, HistoryPlan, InterleavingPlan, InternalTopic, KeyedInputs, OrderPlan, Route,
+    StoreBuilder, Subtopology, TopicRef, Topology, TopologyWriter,
+    node::{Node, Role, async_settings},
+    time_flow::TimeFlow,
+};
+use crate::engine::mutants::is_injected;
+
+/// The results that all tasks of a topology share.
+pub(crate) struct Analysis {
+    time: TimeFlow,
+    order: OrderPlan,
+    clocks: clocks::ClockPlan,
+    keyed_inputs: Vec<KeyedInputs>,
+    /// By store.
+    changelog_orders: HashMap<Arc<str>, ChangelogOrder>,
+    /// By source node. The responses of a foreign-key join share the route of its primary table.
+    routes: HashMap<Arc<str>, Arc<Route>>,
+    repartition_topics: HashMap<Arc<str>, InternalTopic>,
+}
+
+impl Analysis {
+    /// Also adds warnings to `writer`, and extends the retention of stores whose clocks lag.
+    pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology]) -> Self {
+        let time = TimeFlow::new(&writer.nodes, &writer.stores);
+        let order = ordering::plan(writer, subtopologies, &time);
+        let clocks = clocks::plan(writer, subtopologies, &order, &time);
+        let (nodes, stores) = (&writer.nodes, &writer.stores);
+        if writer.event_time != EventTime::default() {
+            clocks::extend_retention(nodes, &clocks, subtopologies);
+        }
+        let order_of =
+            |store: &StoreBuilder| Some((store.spec.name.clone(), ChangelogOrder::of(store, nodes, stores)?));
+        let repartition_topic = |node: &Node| match node.source_topics().pop()? {
+            TopicRef::Internal(topic) => Some((node.name.clone(), topic)),
+            _ => None,
+        };
+        Self {
+            time,
+            order,
+            clocks,
+            keyed_inputs: keyed_inputs::find(writer),
+            changelog_orders: stores.iter().filter_map(order_of).collect(),
+            routes: std::mem::take(&mut writer.hashed_sources),
+            repartition_topics: nodes.iter().filter_map(repartition_topic).collect(),
+        }
+    }
+
+    pub(super) fn time(&self) -> &TimeFlow {
+        &self.time
+    }
+
+    /// Returns the repartition topics, by the name of their source node.
+    pub(super) fn repartition_topics(&self) -> &HashMap<Arc<str>, InternalTopic> {
+        &self.repartition_topics
+    }
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// Returns the event-time settings that the topology was built with.
+    pub fn event_time(&self) -> EventTime {
+        self.inner.event_time
+    }
+
+    pub fn order_plan(&self) -> &OrderPlan {
+        &self.inner.analysis.order
+    }
+
+    pub fn history_plan(&self) -> &HistoryPlan {
+        &self.inner.history
+    }
+
+    pub fn keyed_inputs(&self) -> &[KeyedInputs] {
+        &self.inner.analysis.keyed_inputs
+    }
+
+    /// Returns when a store's changes are logged without transactions, or `None` if they can be logged immediately.
+    pub fn changelog_order(&self, store: &str) -> Option<&ChangelogOrder> {
+        let order = self.inner.analysis.changelog_orders.get(store);
+        order.filter(|_| !is_injected("TimerChangesNotHeld"))
+    }
+
+    /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order of tasks.
+    pub fn interleaving(&self) -> Vec<InterleavingPlan> {
+        time_dependence::plan(&self.inner)
+    }
+
+    /// Whether a sub-topology has windows, stream joins or other operators with a clock.
+    pub fn has_clocks(&self, subtopology: &Subtopology) -> bool {
+        subtopology.nodes.iter().any(|n| self.inner.analysis.time.has_clock(*n))
+    }
+
+    /// Whether the topology has timers or a TTL.
+    pub fn has_deadlines(&self) -> bool {
+        self.inner.stores.iter().any(StoreBuilder::has_deadlines)
+    }
+
+    /// Whether the topology has an async operator.
+    pub fn has_async(&self) -> bool {
+        self.inner.nodes.iter().any(|node| async_settings(node).is_some())
+    }
+
+    pub fn has_requests(&self) -> bool {
+        self.inner.nodes.iter().any(|node| node.role == Role::Requests)
+    }
+}

@@ -9,11 +9,10 @@ use std::{
     sync::Arc,
 };
 
+use super::time_flow::TimeFlow;
 use crate::topology::{
-    InternalTopic, SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
-    holding::async_settings,
-    node::{Node, NodeKind, Role, descendants, internal_sink, is_internal, reachable, store_owner},
-    time_flow::timing,
+    SinkTarget, SourceTopics, Subtopology, TopicRef, TopologyWriter,
+    node::{Node, NodeKind, Role, async_settings, descendants, internal_sink, is_internal, reachable, store_owner},
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
@@ -88,18 +87,6 @@ impl OrderPlan {
     }
 }
 
-impl Topology {
-    #[doc(hidden)]
-    pub fn order_plan(&self) -> &OrderPlan {
-        &self.inner.order_plan
-    }
-}
-
-/// Gives a repartition topic the name that it has in an ordered topology.
-pub(crate) fn rename(topic: &mut InternalTopic) {
-    topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into();
-}
-
 /// Checks the settings, renames the repartition topics, and disables caches that would let commits decide the order.
 pub(crate) fn prepare(writer: &mut TopologyWriter) {
     if !writer.event_time.ordered {
@@ -118,7 +105,7 @@ pub(crate) fn prepare(writer: &mut TopologyWriter) {
             | NodeKind::Sink {
                 target: SinkTarget::Internal(topic),
                 ..
-            } => rename(topic),
+            } => topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into(),
             NodeKind::Source {
                 topics: SourceTopics::Pattern(_),
                 ..
@@ -147,7 +134,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
         store.spec.caching &= downstream.iter().map(|n| &nodes[*n]).all(|node| {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
-        let emits_updates = store.forwards_expiry && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
+        let emits_updates = store.forwards_expiry && !nodes[owner].holds_results();
         let only_writes = |node: &Node| node.sink_topic().is_some() || node.role == Role::ToStream;
         let observer = downstream.iter().map(|n| &nodes[*n]).find(|node| !only_writes(node));
         let Some(observer) = observer.filter(|_| store.spec.caching && emits_updates) else {
@@ -184,12 +171,12 @@ impl Source {
 }
 
 /// Plans the lanes and writers, and adds a warning for each place where order cannot be guaranteed.
-pub(crate) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -> OrderPlan {
+pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], time: &TimeFlow) -> OrderPlan {
     let mut plan = OrderPlan::default();
     if !writer.event_time.ordered {
         return plan;
     }
-    let sources = sources_to_order(writer, subtopologies);
+    let sources = sources_to_order(writer, subtopologies, time);
     let labels = lane_labels(&sources, &mut writer.warnings);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
@@ -238,8 +225,8 @@ pub(crate) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
 }
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
-fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source> {
-    let (nodes, due_work_nodes) = (&writer.nodes, super::clocks::nodes_with_due_work(writer));
+fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time: &TimeFlow) -> Vec<Source> {
+    let (nodes, due_work_nodes) = (&writer.nodes, &time.due_work_nodes);
     let needs_ordering = |s: &&Subtopology| {
         s.sources.len() > 1
             || s.sources.iter().chain(&s.sinks).any(is_internal)
@@ -247,9 +234,8 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> V
             || s.nodes.iter().any(|n| due_work_nodes.contains(n))
     };
     let acts_on_time = |n: &usize| {
-        let mut timed = writer.stores.iter().filter(|store| store.has_deadlines());
         due_work_nodes.contains(n)
-            || timed.any(|store| nodes[*n].uses(store))
+            || time.deadline_stores_of(*n).next().is_some()
             || async_settings(&nodes[*n]).is_some()
             || matches!(nodes[*n].role, Role::Processor(_) | Role::Requests)
     };

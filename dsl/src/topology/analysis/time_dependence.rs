@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use millstream_state::{StoreIndex, StoreKind};
 
 use crate::topology::{
-    Subtopology, TopicRef, Topology, TopologyData,
-    node::{Node, NodeKind, Role, descendants, is_internal, reachable, store_owner},
-    time_flow::timing,
+    Subtopology, TopicRef, TopologyData,
+    node::{Node, NodeKind, Role, dependents, descendants, is_internal, reachable, store_owner, timing},
 };
 
 /// The rules for a sub-topology whose input is interleaved by timestamp instead of round-robin.
@@ -26,18 +25,13 @@ pub struct InterleavingPlan {
     pub caches: Vec<(StoreIndex, bool)>,
 }
 
-impl Topology {
-    /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order of tasks.
-    #[doc(hidden)]
-    pub fn interleaving(&self) -> Vec<InterleavingPlan> {
-        let graph = Reachability::new(&self.inner);
-        // With `EventTime::ordered()`, each task merges its inputs by time itself, so results need no interleaving.
-        // Sub-topologies that read a single external topic are still interleaved, to keep downstream buffers small.
-        let is_ordered = self.event_time().ordering_slack().is_some();
-        let subtopologies = self.subtopologies().iter();
-        let subtopologies = subtopologies.filter(|s| !is_ordered || matches!(s.sources[..], [TopicRef::External(_)]));
-        subtopologies.filter_map(|s| graph.plan(s, is_ordered)).collect()
-    }
+pub(super) fn plan(data: &TopologyData) -> Vec<InterleavingPlan> {
+    let (graph, is_ordered) = (Reachability::new(data), data.event_time.ordered);
+    // With `EventTime::ordered()`, each task merges its inputs by time itself, so results need no interleaving.
+    // Sub-topologies that read a single external topic are still interleaved, to keep downstream buffers small.
+    let subtopologies = data.subtopologies.iter();
+    let subtopologies = subtopologies.filter(|s| !is_ordered || matches!(s.sources[..], [TopicRef::External(_)]));
+    subtopologies.filter_map(|s| graph.plan(s, is_ordered)).collect()
 }
 
 impl TopologyData {
@@ -77,13 +71,11 @@ struct Reachability<'a> {
 
 impl<'a> Reachability<'a> {
     fn new(data: &'a TopologyData) -> Self {
-        let mut edges: Vec<Vec<usize>> = data.nodes.iter().map(|node| node.children.clone()).collect();
-        for (index, node) in data.nodes.iter().enumerate() {
-            edges[index].extend(node.sink_topic().and_then(|topic| data.source_node_of(&topic)));
-            for writer in node.stores.iter().filter_map(|store| store_owner(&data.nodes, store)) {
-                edges[writer].push(index);
-            }
-        }
+        let next = |n: usize| {
+            let reader = data.nodes[n].sink_topic().and_then(|topic| data.source_node_of(&topic));
+            dependents(&data.nodes, n).into_iter().chain(reader).collect()
+        };
+        let edges: Vec<Vec<usize>> = (0..data.nodes.len()).map(next).collect();
         let closure = |start: usize| {
             let mut found = reachable(start, |node| edges[node].clone());
             found.insert(start);

@@ -5,70 +5,104 @@
 //! downstream must lag by the same delay, or those records would be late.
 use std::collections::BTreeSet;
 
-use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
+use super::deadlines::{DeadlineStore, deadline_stores};
+use crate::engine::{TaskContext, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 use crate::topology::{
-    Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
-    deadlines::{DeadlineStore, deadline_stores},
-    holding::reachable_from,
-    node::{Node, NodeKind, Role, descendants, internal_sink},
+    StoreBuilder, TopicRef, TopologyData, TopologyWriter,
+    node::{
+        Node, NodeKind, Role, clock_users, descendants, internal_sink, is_window_suppression, operator_parts,
+        reachable_from, timing,
+    },
 };
 
 /// The timing properties of the records on an edge.
 #[derive(Clone, Default)]
-pub(crate) struct Flow {
-    pub(crate) lag_ms: i64,
+pub(super) struct Flow {
+    pub(super) lag_ms: i64,
     /// The number of topics between the application's input and the edge.
     stage: u32,
     /// The nearest windowed aggregations upstream. `span_ms` and `has_inclusive_end` describe their windows.
-    pub(crate) windows: BTreeSet<usize>,
+    pub(super) windows: BTreeSet<usize>,
     /// The time from a record's timestamp until all its windows have closed.
     span_ms: i64,
-    pub(crate) has_inclusive_end: bool,
+    pub(super) has_inclusive_end: bool,
     /// Source nodes of this sub-topology.
-    pub(crate) sources: BTreeSet<usize>,
+    pub(super) sources: BTreeSet<usize>,
     /// Nodes of this sub-topology that hold records back.
     delaying_nodes: BTreeSet<usize>,
     /// Source nodes, of any sub-topology, whose topics the application writes itself.
     self_written_sources: BTreeSet<usize>,
 }
 
-pub(crate) struct Flows<'a> {
+/// How event time passes through the nodes of a topology.
+pub(crate) struct TimeFlow {
+    /// The flow into each node.
+    pub(super) flows: Vec<Flow>,
+    pub(super) deadline_stores: Vec<DeadlineStore>,
+    /// The nodes that produce results when time passes.
+    pub(super) due_work_nodes: BTreeSet<usize>,
+    clock_nodes: BTreeSet<usize>,
+}
+
+impl TimeFlow {
+    pub(super) fn new(nodes: &[Node], stores: &[StoreBuilder]) -> Self {
+        let (flows, deadline_stores) = (Flows::compute(nodes), deadline_stores(nodes, stores));
+        let (mut due_work_nodes, mut clock_nodes) = (BTreeSet::new(), BTreeSet::new());
+        for (index, node) in nodes.iter().enumerate().filter(|(_, node)| timing(node).is_some()) {
+            clock_nodes.insert(index);
+            due_work_nodes.extend(node.holds_results().then_some(index));
+            // A window must close with its `suppress`, or a late record would cause a second final result.
+            if is_window_suppression(node) {
+                due_work_nodes.extend(&flows[index].windows);
+            }
+        }
+        for timed in &deadline_stores {
+            clock_nodes.insert(timed.owner);
+            due_work_nodes.extend(timed.store.has_event_time_deadlines().then_some(timed.owner));
+        }
+        Self {
+            flows,
+            deadline_stores,
+            due_work_nodes,
+            clock_nodes,
+        }
+    }
+
+    /// Whether a node is a timed operator, or writes a store with timers or a TTL.
+    pub(crate) fn has_clock(&self, node: usize) -> bool {
+        self.clock_nodes.contains(&node)
+    }
+
+    /// Returns how long upstream operators delay the input of a node.
+    pub(crate) fn lag_ms(&self, node: usize) -> i64 {
+        self.flows[node].lag_ms
+    }
+
+    /// Returns the nearest windowed aggregations upstream of a node.
+    pub(crate) fn windows(&self, node: usize) -> &BTreeSet<usize> {
+        &self.flows[node].windows
+    }
+
+    /// Returns the stores with timers or a TTL that a node writes, timers first.
+    pub(crate) fn deadline_stores_of(&self, node: usize) -> impl Iterator<Item = &StoreBuilder> {
+        let own = self.deadline_stores.iter().filter(move |timed| timed.owner == node);
+        own.map(|timed| &timed.store)
+    }
+}
+
+struct Flows<'a> {
     nodes: &'a [Node],
     /// The flow into each node, once it has been computed.
     known: Vec<Option<Flow>>,
 }
 
-pub(crate) fn timing(node: &Node) -> Option<&Timing> {
-    node.processor()?.timing()
-}
-
-/// Returns the nodes that share a clock with this one, including itself: the sides of a join or the parts of a cogroup.
-pub(crate) fn operator_parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
-    let (own, store) = (&nodes[index], |node| timing(node).map(|timing| &timing.store));
-    let is_part = move |other: &Node| match store(own) {
-        Some(clock) => timing(other).is_some_and(|timing| timing.store == *clock),
-        // Without windows, the parts of a cogroup have only their store and their output in common.
-        None => {
-            !own.stores.is_empty()
-                && other.stores.first() == own.stores.first()
-                && !own.children.is_empty()
-                && other.children == own.children
-        }
-    };
-    (0..nodes.len()).filter(move |n| *n == index || is_part(&nodes[*n]))
-}
-
 /// Returns the topics that a node reads or writes.
 fn topics(node: &Node) -> Vec<TopicRef> {
-    match &node.kind {
-        NodeKind::Source { topics, .. } => topics.refs(),
-        NodeKind::Sink { target, .. } => target.topic().into_iter().collect(),
-        NodeKind::Processor { .. } => Vec::new(),
-    }
+    node.source_topics().into_iter().chain(node.sink_topic()).collect()
 }
 
 impl<'a> Flows<'a> {
-    pub(crate) fn compute(nodes: &'a [Node]) -> Vec<Flow> {
+    fn compute(nodes: &'a [Node]) -> Vec<Flow> {
         let mut flows = Self {
             nodes,
             known: vec![None; nodes.len()],
@@ -93,14 +127,9 @@ impl<'a> Flows<'a> {
             let read = node.source_topics();
             let writes = |n: &usize| nodes[*n].sink_topic().is_some_and(|topic| read.contains(&topic));
             (0..nodes.len()).filter(writes).collect()
-        } else if let Some(own) = timing(node) {
-            let parts = nodes.iter().filter(|n| timing(n).is_some_and(|t| t.store == own.store));
-            parts
-                .flat_map(|part| part.parents.iter().copied())
-                .filter(|parent| *parent < index)
-                .collect()
         } else {
-            node.parents.clone()
+            let parents = clock_users(nodes, index).flat_map(|part| nodes[part].parents.clone());
+            parents.filter(|parent| *parent < index).collect()
         };
         for from in upstream {
             let from = self.flow_out_of(from);
@@ -150,11 +179,8 @@ pub(crate) fn timed_nodes(
     sources: &[TopicRef],
     sinks: &[TopicRef],
 ) -> Vec<TimedNode> {
-    let deadline_stores = deadline_stores(&data.nodes, &data.stores);
-    if deadline_stores.is_empty() && hooks.iter().all(|hooks| hooks.timed.is_none()) {
-        return Vec::new();
-    }
-    let (nodes, flows) = (&data.nodes, Flows::compute(&data.nodes));
+    let (nodes, time) = (&data.nodes, &data.analysis.time);
+    let flows = &time.flows;
     let topic_indices = |endpoint_nodes: &mut dyn Iterator<Item = usize>, task_topics: &[TopicRef]| -> Vec<usize> {
         let found = endpoint_nodes.flat_map(|n| topics(&nodes[n]));
         found
@@ -163,20 +189,20 @@ pub(crate) fn timed_nodes(
     };
     let timed = |(index, flow): (usize, &Flow)| {
         let (operator, own) = (hooks[index].timed.clone()?, timing(&nodes[index])?);
-        let earlier_parts = nodes[..index]
-            .iter()
-            .filter_map(timing)
-            .filter(|t| t.store == own.store);
+        let earlier_parts = clock_users(nodes, index).filter(|part| *part < index);
         let mut fed_sinks =
             (0..nodes.len()).filter(|n| nodes[*n].is_sink() && flows[*n].delaying_nodes.contains(&index));
-        operator
-            .clock()
-            .feeds_timed_operator
-            .set(own.holds && feeds_timed_operator(nodes, &deadline_stores, index));
+        let is_timed = |n: usize| time.has_clock(n) || internal_sink(&nodes[n]).is_some();
+        let feeds_timed_operator = own.holds && descendants(nodes, index).into_iter().any(is_timed);
+        operator.clock().feeds_timed_operator.set(feeds_timed_operator);
         Some(TimedNode {
             scheduled: schedule(data, cx, hooks, (index, 0)),
             follows_idle_time: data.event_time.idle_delay().is_none()
-                || data.clocks.get(&index).is_none_or(|clock| clock.lane.is_some()),
+                || data
+                    .analysis
+                    .clocks
+                    .get(&index)
+                    .is_none_or(|clock| clock.lane.is_some()),
             operator,
             node: index,
             id: format!("{}/{}", own.store, earlier_parts.count()),
@@ -188,7 +214,7 @@ pub(crate) fn timed_nodes(
             caches: hooks[..index].iter().map(|hooks| hooks.caches.len()).sum(),
         })
     };
-    let with_deadlines = |timed_store: &DeadlineStore<'_>| {
+    let with_deadlines = |timed_store: &DeadlineStore| {
         let by_event_time = timed_store.store.has_event_time_deadlines();
         let part = usize::from(timed_store.store.ttl.is_some());
         Some(TimedNode {
@@ -207,7 +233,7 @@ pub(crate) fn timed_nodes(
     };
     let mut all = Vec::new();
     for (index, flow) in flows.iter().enumerate() {
-        let own = deadline_stores.iter().filter(|timed_store| timed_store.owner == index);
+        let own = time.deadline_stores.iter().filter(|timed| timed.owner == index);
         all.extend(own.filter_map(with_deadlines));
         all.extend(timed((index, flow)));
     }
@@ -216,20 +242,10 @@ pub(crate) fn timed_nodes(
 }
 
 fn apply_clock_plan(data: &TopologyData, node: &mut TimedNode) {
-    if let Some(plan) = data.clocks.get(&node.node) {
+    if let Some(plan) = data.analysis.clocks.get(&node.node) {
         node.lag_ms = if is_injected("HoldIgnored") { 0 } else { plan.lag_ms };
         node.operator.clock().configure(node.lag_ms, node.scheduled.is_some());
     }
-}
-
-/// Whether another clock or a repartition topic is downstream in the same task.
-fn feeds_timed_operator(nodes: &[Node], deadline_stores: &[DeadlineStore<'_>], index: usize) -> bool {
-    let downstream = descendants(nodes, index);
-    let is_timed = |n: &usize| timing(&nodes[*n]).is_some() || internal_sink(&nodes[*n]).is_some();
-    downstream.iter().any(is_timed)
-        || deadline_stores
-            .iter()
-            .any(|timed_store| downstream.contains(&timed_store.owner))
 }
 
 /// Returns the scheduling state of a node, if it follows the clock of a *lane*: a group of inputs that are merged in
@@ -240,7 +256,7 @@ fn schedule(
     hooks: &[Hooks],
     (index, part): (usize, usize),
 ) -> Option<Scheduled> {
-    let (nodes, lane) = (&data.nodes, data.clocks.get(&index)?.lane?);
+    let (nodes, lane) = (&data.nodes, data.analysis.clocks.get(&index)?.lane?);
     let is_own = |n: &usize| operator_parts(nodes, index).any(|part| part == *n);
     let async_operators = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
     let calls = async_operators().filter(|(_, node)| reachable_from(nodes, *node).iter().any(is_own));
@@ -283,16 +299,5 @@ impl TopologyWriter {
             );
             self.violation(&name, message);
         }
-    }
-}
-
-impl Topology {
-    /// Whether a sub-topology has windows, stream joins or other operators with a clock.
-    #[doc(hidden)]
-    pub fn has_clocks(&self, subtopology: &Subtopology) -> bool {
-        let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
-        let is_own = |timed_store: &DeadlineStore<'_>| subtopology.nodes.contains(&timed_store.owner);
-        subtopology.nodes.iter().any(|n| timing(&nodes[*n]).is_some())
-            || deadline_stores(nodes, stores).iter().any(is_own)
     }
 }

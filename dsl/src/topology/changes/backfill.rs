@@ -17,8 +17,8 @@ use crate::engine::{
     marks::Mark,
 };
 use crate::topology::{
-    Topology, TopologyData,
-    node::{Node, ancestors, internal_sink, store_users},
+    TopicRef, Topology, TopologyData,
+    node::{ancestors, internal_sink, store_users, topic_readers, topics_read},
 };
 
 const REBUILD_HINT: &str = "rebuild the state with `millstream reset` or a new application ID";
@@ -28,6 +28,15 @@ type Failure = Box<ProcessError>;
 
 /// The nodes from a stored table to an operator.
 type Path = Vec<usize>;
+
+/// The outcome of planning. Either field can be set without the other.
+#[derive(Default)]
+pub struct BackfillPlan {
+    /// The first operator that receives existing rows, also if the user accepts the obstacles.
+    pub operator: Option<Arc<str>>,
+    /// An error for each operator that could miss rows or count them twice.
+    pub obstacles: Vec<ProcessError>,
+}
 
 struct Planner<'a> {
     data: &'a TopologyData,
@@ -50,16 +59,16 @@ struct Planner<'a> {
 
 /// Returns the stores of the aggregations that read a sink's topic. They identify the sink across topic renames.
 fn aggregation_stores(data: &TopologyData, sink: usize) -> Vec<String> {
-    let topic = internal_sink(&data.nodes[sink]);
-    let reads = |node: &&Node| topic.as_ref().is_some_and(|topic| node.source_topics().contains(topic));
-    let readers = data.nodes.iter().filter(reads);
-    let readers = readers.flat_map(|source| &source.children);
+    let Some(topic) = internal_sink(&data.nodes[sink]) else {
+        return Vec::new();
+    };
+    let readers = topic_readers(&data.nodes, &topic).flat_map(|source| &data.nodes[source].children);
     readers
         .filter_map(|n| Some(data.nodes[*n].stores.first()?.to_string()))
         .collect()
 }
 
-pub(crate) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
+pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
     let (mut targets, mut consumer_ids) = (BTreeMap::new(), Vec::new());
     for (index, part) in parts.iter().enumerate() {
         match (&part.role, &part.rows) {
@@ -78,6 +87,14 @@ pub(crate) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
         }
     }
     targets
+}
+
+/// Returns the highest timestamp that a task had read from these topics when it was opened, or -1.
+pub(super) fn time_read_from(graph: &TaskGraph, topics: &[TopicRef]) -> i64 {
+    let times = graph.context.marks.source_times.borrow();
+    let sources = graph.sources().iter().zip(&*times);
+    let read = sources.filter(|(topic, _)| topics.contains(topic));
+    read.fold(-1, |highest, (_, time)| highest.max(*time))
 }
 
 impl Planner<'_> {
@@ -140,10 +157,8 @@ impl Planner<'_> {
                 || self.replayed.contains(&rows.store)
                 || stores.any(|store| store.source_changelog.is_some())
         });
-        let topics = ancestors(nodes, index)
-            .into_iter()
-            .flat_map(|n| nodes[n].source_topics());
-        if !has_all_rows && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {
+        let topics = topics_read(nodes, ancestors(nodes, index));
+        if !has_all_rows && time_read_from(self.graph, &topics) >= 0 {
             self.record_missing_rows(index, index);
         }
     }
@@ -232,68 +247,68 @@ impl Planner<'_> {
     }
 }
 
-impl Topology {
-    /// Plans the back-fill of a task that was just opened. Returns an error for each operator that could miss rows or
-    /// count them twice. `replayed` lists the new stores that were restored from their source topics.
-    #[doc(hidden)]
-    pub fn plan_backfill(
-        &self,
-        graph: &TaskGraph,
-        replayed: &[Arc<str>],
-        is_exactly_once: bool,
-    ) -> Result<Vec<ProcessError>, Failure> {
-        self.plan_backfill_with(graph, replayed, None, is_exactly_once)
-    }
+/// Plans the back-fill of a task that was just opened. Returns an error for each operator that could miss rows or
+/// count them twice. `replayed` lists the new stores that were restored from their source topics.
+pub fn plan_backfill(
+    topology: &Topology,
+    graph: &TaskGraph,
+    replayed: &[Arc<str>],
+    is_exactly_once: bool,
+) -> Result<Vec<ProcessError>, Failure> {
+    plan_backfill_with(topology, graph, replayed, None, is_exactly_once).map(|plan| plan.obstacles)
+}
 
-    pub(crate) fn plan_backfill_with(
-        &self,
-        graph: &TaskGraph,
-        replayed: &[Arc<str>],
-        stores_with_rows: Option<&BTreeSet<Arc<str>>>,
-        is_exactly_once: bool,
-    ) -> Result<Vec<ProcessError>, Failure> {
-        let (parts, marks) = (&graph.backfill.parts[..], &graph.context.marks);
-        let mut planner = Planner {
-            data: &self.inner,
-            graph,
-            parts,
-            replayed,
-            stores_with_rows,
-            is_exactly_once,
-            committed_progress: marks.take(Mark::BackfillProgress),
-            targets: targets(&self.inner, parts),
-            planned_nodes: BTreeMap::new(),
-            missing_rows: BTreeMap::new(),
-            errors: Vec::new(),
-        };
-        for (index, part) in parts.iter().enumerate() {
-            match &part.role {
-                TableRole::Source => planner.check_source(index),
-                TableRole::Holding { buffer, is_empty } if !is_empty || planner.has_rows_in(buffer) => {
-                    planner.record_missing_rows(index, index)
-                }
-                _ => {}
+pub(super) fn plan_backfill_with(
+    topology: &Topology,
+    graph: &TaskGraph,
+    replayed: &[Arc<str>],
+    stores_with_rows: Option<&BTreeSet<Arc<str>>>,
+    is_exactly_once: bool,
+) -> Result<BackfillPlan, Failure> {
+    let (parts, marks) = (&graph.backfill.parts[..], &graph.context.marks);
+    let mut planner = Planner {
+        data: &topology.inner,
+        graph,
+        parts,
+        replayed,
+        stores_with_rows,
+        is_exactly_once,
+        committed_progress: marks.take(Mark::BackfillProgress),
+        targets: targets(&topology.inner, parts),
+        planned_nodes: BTreeMap::new(),
+        missing_rows: BTreeMap::new(),
+        errors: Vec::new(),
+    };
+    for (index, part) in parts.iter().enumerate() {
+        match &part.role {
+            TableRole::Source => planner.check_source(index),
+            TableRole::Holding { buffer, is_empty } if !is_empty || planner.has_rows_in(buffer) => {
+                planner.record_missing_rows(index, index)
             }
-            let Some(ids) = planner.targets.get(&index).cloned() else {
-                continue;
-            };
-            let job = planner.plan_job(index, &ids)?;
-            let progress = job.as_ref().map_or(DONE, |job| job.progress);
-            ids.iter()
-                .for_each(|id| marks.set(Mark::BackfillProgress, id, progress));
-            graph.backfill.jobs.borrow_mut().extend(job);
+            _ => {}
         }
-        // A task with tables needs at least one mark, or an operator that is added later would count as back-filled.
-        // An aggregation that emits only final results does not count as a table. Its results are never back-filled,
-        // and it saves how far it has emitted in the offset metadata, which leaves no room for a mark.
-        let is_table = |part: &TablePart| match part.role {
-            TableRole::Source => true,
-            TableRole::Final => false,
-            _ => part.rows.is_some(),
+        let Some(ids) = planner.targets.get(&index).cloned() else {
+            continue;
         };
-        if !marks.has(Mark::BackfillProgress) && parts.iter().any(is_table) {
-            marks.set(Mark::BackfillProgress, "", DONE);
-        }
-        Ok(planner.errors)
+        let job = planner.plan_job(index, &ids)?;
+        let progress = job.as_ref().map_or(DONE, |job| job.progress);
+        ids.iter()
+            .for_each(|id| marks.set(Mark::BackfillProgress, id, progress));
+        graph.backfill.jobs.borrow_mut().extend(job);
     }
+    // A task with tables needs at least one mark, or an operator that is added later would count as back-filled.
+    // An aggregation that emits only final results does not count as a table. Its results are never back-filled,
+    // and it saves how far it has emitted in the offset metadata, which leaves no room for a mark.
+    let is_table = |part: &TablePart| match part.role {
+        TableRole::Source => true,
+        TableRole::Final => false,
+        _ => part.rows.is_some(),
+    };
+    if !marks.has(Mark::BackfillProgress) && parts.iter().any(is_table) {
+        marks.set(Mark::BackfillProgress, "", DONE);
+    }
+    Ok(BackfillPlan {
+        operator: planner.planned_nodes.keys().next().map(|n| planner.name(*n)),
+        obstacles: planner.errors,
+    })
 }

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
-use crate::engine::{NoOutput, ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
+use super::backfill::{BackfillPlan, plan_backfill_with};
+use crate::engine::{NoOutput, TaskEnvironment, TaskGraph};
 use crate::topology::{Subtopology, Topology, instantiate::assemble_task};
 
 /// The committed state of a task, as read from the cluster.
@@ -18,49 +19,43 @@ pub struct CommittedTask {
     pub filled: BTreeSet<Arc<str>>,
 }
 
-impl Topology {
-    /// Returns the first error that prevents the back-fill of any of `tasks`. If planning itself fails, the failure is
-    /// ignored, and the running task reports it.
-    /// `replayed` lists the stores that can be restored from their source topics. If `rows_move` between partitions, no
-    /// back-fill is possible, because both must come before any input.
-    #[doc(hidden)]
-    pub fn backfill_obstacle(
-        &self,
-        subtopology: &Subtopology,
-        tasks: &[CommittedTask],
-        replayed: &[Arc<str>],
-        is_exactly_once: bool,
-        rows_move: bool,
-    ) -> Option<ProcessError> {
-        let graph = self.build_empty_task(subtopology)?;
-        tasks.iter().find_map(|task| {
-            graph.restore_marks(&task.entries, &task.source_times);
-            let obstacles = self.plan_backfill_with(&graph, replayed, Some(&task.filled), is_exactly_once);
-            if !rows_move {
-                return obstacles.ok()?.into_iter().next();
-            }
-            let message = "rows must move between partitions, and the deployment also adds an operator to a table; deploy \
-                the new key encoding alone first";
-            let error = || *ProcessError::new(ProcessErrorKind::Other, &"back-fill".into(), message);
-            graph.needs_backfill().then(error)
-        })
+/// Returns the first operator that any of `tasks` would back-fill, and the obstacles of the first task that has any.
+/// `replayed` lists the stores that can be restored from their source topics.
+///
+/// Returns `None` if planning itself fails. The running task reports that failure.
+pub fn predict_backfill(
+    topology: &Topology,
+    subtopology: &Subtopology,
+    tasks: &[CommittedTask],
+    replayed: &[Arc<str>],
+    is_exactly_once: bool,
+) -> Option<BackfillPlan> {
+    let (graph, mut combined) = (build_empty_task(topology, subtopology)?, BackfillPlan::default());
+    for task in tasks {
+        graph.restore_marks(&task.entries, &task.source_times);
+        let plan = plan_backfill_with(topology, &graph, replayed, Some(&task.filled), is_exactly_once).ok()?;
+        combined.operator = combined.operator.or(plan.operator);
+        if combined.obstacles.is_empty() {
+            combined.obstacles = plan.obstacles;
+        }
     }
+    Some(combined)
+}
 
-    pub(crate) fn build_empty_task(&self, subtopology: &Subtopology) -> Option<TaskGraph> {
-        let stores = subtopology.stores.iter().chain(self.global_stores());
-        let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
-        let task_id: Arc<str> = format!("{}_0", subtopology.id).into();
-        let database = StateEngine::in_memory().open_task(&task_id, &specs).ok()?;
-        let environment = TaskEnvironment {
-            application_id: "".into(),
-            task_id,
-            partition: 0,
-            collector: Rc::new(NoOutput),
-            state: TaskState::new(database, Rc::new(NoChangelog), 0),
-            handlers: Arc::default(),
-            wall_clock_ms: 0,
-        };
-        // The processors are created, but never initialized.
-        assemble_task(self, subtopology.id, environment, false).ok()
-    }
+pub(super) fn build_empty_task(topology: &Topology, subtopology: &Subtopology) -> Option<TaskGraph> {
+    let stores = subtopology.stores.iter().chain(topology.global_stores());
+    let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
+    let task_id: Arc<str> = format!("{}_0", subtopology.id).into();
+    let database = StateEngine::in_memory().open_task(&task_id, &specs).ok()?;
+    let environment = TaskEnvironment {
+        application_id: "".into(),
+        task_id,
+        partition: 0,
+        collector: Rc::new(NoOutput),
+        state: TaskState::new(database, Rc::new(NoChangelog), 0),
+        handlers: Arc::default(),
+        wall_clock_ms: 0,
+    };
+    // The processors are created, but never initialized.
+    assemble_task(topology, subtopology.id, environment, false).ok()
 }

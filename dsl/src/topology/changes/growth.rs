@@ -5,11 +5,10 @@ use millstream_state::{StoreKind, StoreSpec};
 
 use crate::topology::{
     KeyRoute, StoreBuilder, Subtopology, TopicRef, Topology,
-    deadlines::deadline_stores,
-    keys::{AnySerde, AsStored, Content, KeyCodec},
+    analysis::routes::source_routes,
+    keys::{Content, KeyCodec},
     manifest::Kind,
-    node::{Role, descendants, store_owner, store_users},
-    time_flow::{operator_parts, timing},
+    node::{Role, clock_users, depth_first_upstream, descendants, store_owner, store_users, timing, topics_read},
 };
 use crate::{
     engine::{murmur2, partition_of_hash},
@@ -110,14 +109,12 @@ pub(crate) type OpenMover =
 pub(crate) struct Router {
     pub(crate) growth: Growth,
     route: Option<KeyRoute>,
-    as_stored: AnySerde,
 }
 
 impl Router {
     fn hash(&self, codec: &dyn KeyCodec, key: &[u8]) -> Result<u32, SerdeError> {
-        let routed = self.route.as_ref().map(|route| route.partition_key_of(codec, key));
-        let bytes = match routed.transpose()?.flatten() {
-            None => codec.partition_key(key, &self.as_stored, "")?,
+        let bytes = match codec.partition_key(key, self.route.as_ref())? {
+            None => codec.partition_key(key, None)?,
             routed => routed,
         };
         Ok(murmur2(bytes.as_deref().unwrap_or(key)))
@@ -170,147 +167,143 @@ pub struct CoupledClock {
     pub tolerance_ms: i64,
 }
 
-#[doc(hidden)]
-impl Topology {
-    /// Plans the move of a store. Returns `None` if nothing has to be copied. `growths` has an entry for each sub-topology.
-    pub fn store_move(
-        &self,
-        name: &str,
-        application_id: &str,
-        growths: &[Growth],
-        accepts_loss: bool,
-    ) -> Result<Option<StoreMove>, Obstacle> {
-        let nodes = &self.inner.nodes;
-        let store = self.store_named(name);
-        // Skip indexes, which tasks rebuild, and the stores of async operators, which must be empty before a move.
-        let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
-        let Some((store, owner)) = store.zip(store_owner(nodes, name)) else {
-            return Ok(None);
+/// Plans the move of a store. Returns `None` if nothing has to be copied. `growths` has an entry for each sub-topology.
+pub fn store_move(
+    topology: &Topology,
+    name: &str,
+    application_id: &str,
+    growths: &[Growth],
+    accepts_loss: bool,
+) -> Result<Option<StoreMove>, Obstacle> {
+    let nodes = &topology.inner.nodes;
+    let store = topology.store_named(name);
+    // Skip indexes, which tasks rebuild, and the stores of async operators, which must be empty before a move.
+    let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
+    let Some((store, owner)) = store.zip(store_owner(nodes, name)) else {
+        return Ok(None);
+    };
+    let router = router_of(topology, owner, application_id, growths);
+    check_movable(topology, store, &router, accepts_loss)?;
+    if store.define().changelog.is_none() {
+        return Ok(None);
+    }
+    let router_of_node = |name: &str| {
+        let node = nodes.iter().position(|node| *node.name == *name);
+        router_of(topology, node.unwrap_or(owner), application_id, growths)
+    };
+    let is_shared = matches!(&store.keys, Some(keys) if matches!(keys.content, Content::SeenIds));
+    let mut timings = store_users(nodes, name).filter_map(|n| timing(&nodes[n]));
+    Ok(Some(StoreMove {
+        spec: store.spec.clone(),
+        growth: router.growth,
+        is_shared,
+        has_emit_position: timings.any(|timing| timing.is_window && timing.holds),
+        rows: match (&store.mover, store.keys.clone()) {
+            (Some(open), _) => open(router, &router_of_node)?,
+            _ if is_shared => by_key(|_, _| Ok(Destination::Successors)),
+            (None, Some(keys)) => by_key(move |from, key| router.route(&*keys.codec, from, key)),
+            (None, None) => return Err(Obstacle("its keys are unknown", "rebuild the state from the input")),
+        },
+    }))
+}
+
+fn router_of(topology: &Topology, node: usize, application_id: &str, growths: &[Growth]) -> Router {
+    let part = topology
+        .subtopologies()
+        .iter()
+        .position(|part| part.nodes.contains(&node));
+    let upstream = depth_first_upstream(&topology.inner.nodes, vec![node]);
+    let mut sources = source_routes(topology, &upstream, application_id).into_iter();
+    Router {
+        growth: growths[part.unwrap_or(0)],
+        route: sources.find_map(|(_, route)| route),
+    }
+}
+
+fn check_movable(
+    topology: &Topology,
+    store: &StoreBuilder,
+    router: &Router,
+    accepts_loss: bool,
+) -> Result<(), Obstacle> {
+    let (nodes, growth, spec) = (&topology.inner.nodes, router.growth, &store.spec);
+    let mut upstream = depth_first_upstream(nodes, store_users(nodes, &spec.name).collect()).into_iter();
+    let may_hash_other_bytes = match &store.keys {
+        Some(keys) => matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique()),
+        None => store.settings.kind() == Kind::Processor,
+    };
+    if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
+        Err(Obstacle(
+            "it has no changelog, so its rows would be lost",
+            "accept the loss with topology_changes(TopologyChanges::Always) for the move",
+        ))
+    } else if !growth.rehashes {
+        Ok(())
+    } else if store.source_changelog.is_some() {
+        Err(Obstacle(
+            "it is restored from its source topic, whose records stay in the old partitions",
+            "first run the old application without reuse_table_source_topics, which fills a changelog",
+        ))
+    } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
+        Err(Obstacle::CUSTOM_PARTITIONER)
+    } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
+        Err(Obstacle(
+            "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
+            "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the topics whose records reach an operator with a store in a sub-topology.
+pub fn stateful_inputs(topology: &Topology, subtopology: &Subtopology) -> Vec<TopicRef> {
+    let nodes = &topology.inner.nodes;
+    let stores = topology.inner.stores.iter();
+    let stores = stores.filter(|store| store.settings.kind() != Kind::HeldRecords);
+    let operators = stores.flat_map(|store| store_users(nodes, &store.spec.name));
+    let own = operators.filter(|n| subtopology.nodes.contains(n));
+    topics_read(nodes, own.flat_map(|n| depth_first_upstream(nodes, vec![n])))
+}
+
+pub fn coupled_clocks(topology: &Topology, subtopology: &Subtopology) -> Vec<CoupledClock> {
+    let (nodes, stores) = (&topology.inner.nodes, &topology.inner.stores);
+    let mut clocks = Vec::new();
+    let stores_of = |n: usize| stores.iter().filter(move |store| nodes[n].uses(store));
+    let history_ms = |store: &StoreBuilder| match store.spec.kind {
+        StoreKind::Versioned {
+            history_retention_ms, ..
+        } => Some(history_retention_ms),
+        _ => None,
+    };
+    let expires = |store: &StoreBuilder| {
+        let is_windowed = matches!(store.spec.kind, StoreKind::Window { .. } | StoreKind::Session { .. });
+        is_windowed || store.has_deadlines() || history_ms(store).is_some()
+    };
+    for n in subtopology.nodes.iter().copied() {
+        let mut downstream = descendants(nodes, n).into_iter();
+        let feeds_clock = downstream.any(|n| timing(&nodes[n]).is_some() || stores_of(n).any(expires));
+        let mut add = |store: &Arc<str>, suffix: String, tolerance_ms: Option<i64>| {
+            let tolerance_ms = feeds_clock.then_some(0).or(tolerance_ms);
+            let (store, id) = (store.clone(), format!("{store}/{suffix}"));
+            clocks.extend(tolerance_ms.map(|tolerance_ms| CoupledClock {
+                store,
+                id,
+                tolerance_ms,
+            }));
         };
-        let router = self.router(owner, application_id, growths);
-        self.check_movable(store, &router, accepts_loss)?;
-        if store.define().changelog.is_none() {
-            return Ok(None);
+        if let Some(own) = timing(&nodes[n]).filter(|timing| timing.holds) {
+            // In a stream-table join, the table version for a buffered record must stay within history retention.
+            let history_ms = stores_of(n).filter_map(history_ms).min();
+            let earlier_parts = clock_users(nodes, n).filter(|other| *other < n).count();
+            let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));
+            add(&own.store, earlier_parts.to_string(), tolerance_ms);
         }
-        let router_of_node = |name: &str| {
-            let node = nodes.iter().position(|node| *node.name == *name);
-            self.router(node.unwrap_or(owner), application_id, growths)
-        };
-        let is_shared = matches!(&store.keys, Some(keys) if matches!(keys.content, Content::SeenIds));
-        let mut timings = store_users(nodes, name).filter_map(|n| timing(&nodes[n]));
-        Ok(Some(StoreMove {
-            spec: store.spec.clone(),
-            growth: router.growth,
-            is_shared,
-            has_emit_position: timings.any(|timing| timing.is_window && timing.holds),
-            rows: match (&store.mover, store.keys.clone()) {
-                (Some(open), _) => open(router, &router_of_node)?,
-                _ if is_shared => by_key(|_, _| Ok(Destination::Successors)),
-                (None, Some(keys)) => by_key(move |from, key| router.route(&*keys.codec, from, key)),
-                (None, None) => return Err(Obstacle("its keys are unknown", "rebuild the state from the input")),
-            },
-        }))
-    }
-
-    pub fn has_requests(&self) -> bool {
-        self.inner.nodes.iter().any(|node| node.role == Role::Requests)
-    }
-
-    fn router(&self, node: usize, application_id: &str, growths: &[Growth]) -> Router {
-        let part = self.subtopologies().iter().position(|part| part.nodes.contains(&node));
-        let upstream = self.with_ancestors(node).into_iter();
-        let sources = upstream.filter_map(|n| self.source_route(&self.inner.nodes[n], application_id));
-        Router {
-            growth: growths[part.unwrap_or(0)],
-            route: sources.filter_map(|(_, route)| route).next(),
-            as_stored: Arc::new(AsStored),
-        }
-    }
-
-    fn check_movable(&self, store: &StoreBuilder, router: &Router, accepts_loss: bool) -> Result<(), Obstacle> {
-        let (nodes, growth, spec) = (&self.inner.nodes, router.growth, &store.spec);
-        let mut upstream = store_users(nodes, &spec.name).flat_map(|n| self.with_ancestors(n));
-        let may_hash_other_bytes = match &store.keys {
-            Some(keys) => {
-                matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique())
-            }
-            None => store.settings.kind() == Kind::Processor,
-        };
-        if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
-            Err(Obstacle(
-                "it has no changelog, so its rows would be lost",
-                "accept the loss with topology_changes(TopologyChanges::Always) for the move",
-            ))
-        } else if !growth.rehashes {
-            Ok(())
-        } else if store.source_changelog.is_some() {
-            Err(Obstacle(
-                "it is restored from its source topic, whose records stay in the old partitions",
-                "first run the old application without reuse_table_source_topics, which fills a changelog",
-            ))
-        } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
-            Err(Obstacle::CUSTOM_PARTITIONER)
-        } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
-            Err(Obstacle(
-                "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
-                "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
-            ))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Returns the topics whose records reach an operator with a store in a sub-topology.
-    pub fn stateful_inputs(&self, subtopology: &Subtopology) -> Vec<TopicRef> {
-        let nodes = &self.inner.nodes;
-        let stores = self.inner.stores.iter();
-        let stores = stores.filter(|store| store.settings.kind() != Kind::HeldRecords);
-        let operators = stores.flat_map(|store| store_users(nodes, &store.spec.name));
-        let upstream = operators
-            .filter(|n| subtopology.nodes.contains(n))
-            .flat_map(|n| self.with_ancestors(n));
-        upstream.flat_map(|n| nodes[n].source_topics()).collect()
-    }
-
-    pub fn coupled_clocks(&self, subtopology: &Subtopology) -> Vec<CoupledClock> {
-        let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
-        let (deadline_stores, mut clocks) = (deadline_stores(nodes, stores), Vec::new());
-        let stores_of = |n: usize| stores.iter().filter(move |store| nodes[n].uses(store));
-        let history_ms = |store: &StoreBuilder| match store.spec.kind {
-            StoreKind::Versioned {
-                history_retention_ms, ..
-            } => Some(history_retention_ms),
-            _ => None,
-        };
-        let expires = |store: &StoreBuilder| {
-            let is_windowed = matches!(store.spec.kind, StoreKind::Window { .. } | StoreKind::Session { .. });
-            is_windowed || store.has_deadlines() || history_ms(store).is_some()
-        };
-        for n in subtopology.nodes.iter().copied() {
-            let mut downstream = descendants(nodes, n).into_iter();
-            let feeds_clock = downstream.any(|n| timing(&nodes[n]).is_some() || stores_of(n).any(expires));
-            let mut add = |store: &Arc<str>, suffix: String, tolerance_ms: Option<i64>| {
-                let tolerance_ms = feeds_clock.then_some(0).or(tolerance_ms);
-                let (store, id) = (store.clone(), format!("{store}/{suffix}"));
-                clocks.extend(tolerance_ms.map(|tolerance_ms| CoupledClock {
-                    store,
-                    id,
-                    tolerance_ms,
-                }));
-            };
-            if let Some(own) = timing(&nodes[n]).filter(|timing| timing.holds) {
-                // In a stream-table join, the table version for a buffered record must stay within history retention.
-                let history_ms = stores_of(n).filter_map(history_ms).min();
-                let earlier_parts = operator_parts(nodes, n).filter(|other| *other < n).count();
-                let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));
-                add(&own.store, earlier_parts.to_string(), tolerance_ms);
-            }
-            for timed_store in deadline_stores.iter().filter(|timed_store| timed_store.owner == n) {
-                if timed_store.store.timer_keys.is_some() || timed_store.store.forwards_expiry {
-                    add(&timed_store.store.spec.name, "deadlines".to_owned(), None);
-                }
+        for store in topology.inner.analysis.time().deadline_stores_of(n) {
+            if store.timer_keys.is_some() || store.forwards_expiry {
+                add(&store.spec.name, "deadlines".to_owned(), None);
             }
         }
-        clocks
     }
+    clocks
 }

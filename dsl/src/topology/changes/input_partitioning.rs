@@ -6,96 +6,59 @@
 //! A sink normally reads the input bytes from the current source record. If a store or another repartition topic is
 //! between the source and the sink, that record is gone when the sink writes the key. The upstream sub-topologies then
 //! keep the input bytes in their stores and topics, as in earlier releases, and their keys are not migrated.
-use std::sync::Arc;
+use crate::topology::{
+    Subtopology, TopicRef, Topology,
+    node::{Node, Role, ancestors, is_internal, owned_stores},
+};
 
-use crate::topology::{Subtopology, TopicRef, Topology, TopologyWriter, node};
-
-impl TopologyWriter {
-    /// Records that the sink of a repartition topic writes keys with the serde that has read them.
-    pub(crate) fn record_key_preserving_sink(&mut self, sink: &Arc<str>, topic: &Arc<str>) {
-        self.key_preserving_sinks.push((sink.clone(), topic.clone()));
-    }
+/// Returns the inputs of a sub-topology that earlier releases partitioned by input bytes.
+pub fn inputs_with_source_keys<'a>(topology: &Topology, subtopology: &'a Subtopology) -> Vec<&'a TopicRef> {
+    let has_source_keys = |input: &&TopicRef| key_preserving_sink(topology, input).is_some();
+    subtopology.sources.iter().filter(has_source_keys).collect()
 }
 
-impl Topology {
-    /// Returns the inputs of a sub-topology that earlier releases partitioned by input bytes.
-    #[doc(hidden)]
-    pub fn inputs_with_source_keys<'a>(&self, subtopology: &'a Subtopology) -> Vec<&'a TopicRef> {
-        let inputs = subtopology.sources.iter();
-        inputs
-            .filter(|input| self.key_preserving_sink(input).is_some())
-            .collect()
+fn key_preserving_sink(topology: &Topology, topic: &TopicRef) -> Option<usize> {
+    // Those releases had no ordered topics, so every ordered topic is partitioned by the re-encoded key.
+    if topology.event_time().ordered {
+        return None;
     }
+    let mut nodes = topology.inner.nodes.iter();
+    nodes.position(|node| node.role == Role::KeyPreservingSink && node.sink_topic().as_ref() == Some(topic))
+}
 
-    fn key_preserving_sink(&self, topic: &TopicRef) -> Option<usize> {
-        let TopicRef::Internal(topic) = topic else {
-            return None;
-        };
-        let data = &*self.inner;
-        let mut sinks = data.key_preserving_sinks.iter().filter(|(_, name)| *name == topic.name);
-        sinks.find_map(|(sink, _)| data.nodes.iter().position(|node| node.name == *sink))
-    }
+/// Whether a store or a repartition topic is upstream of the sink, so that it cannot read the source record.
+fn loses_source_record(nodes: &[Node], sink: usize) -> bool {
+    let mut upstream = ancestors(nodes, sink).into_iter();
+    upstream.any(|n| owned_stores(nodes, n).next().is_some() || nodes[n].source_topics().iter().any(is_internal))
+}
 
-    /// Returns whether the sink can read the input bytes from the source record. That requires that no node upstream
-    /// writes a store or reads a repartition topic.
-    fn sink_sees_source_record(&self, sink: usize) -> bool {
-        let nodes = &self.inner.nodes;
-        self.with_ancestors(sink).into_iter().all(|index| {
-            let writes = |store: &Arc<str>| node::store_users(nodes, store).next() == Some(index);
-            let mut topics = nodes[index].source_topics().into_iter();
-            !nodes[index].stores.iter().any(writes) && !topics.any(|topic| matches!(topic, TopicRef::Internal(_)))
-        })
-    }
-
-    /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that they reach `subtopology`.
-    #[doc(hidden)]
-    pub fn input_key_holders(&self, subtopology: &Subtopology) -> Vec<&Subtopology> {
-        let is_indirect = |input: &&TopicRef| {
-            self.key_preserving_sink(input)
-                .is_some_and(|sink| !self.sink_sees_source_record(sink))
-        };
-        let mut topics: Vec<&TopicRef> = subtopology.sources.iter().filter(is_indirect).collect();
-        let mut holders: Vec<&Subtopology> = Vec::new();
-        while let Some(topic) = topics.pop() {
-            for writer in self.subtopologies().iter().filter(|s| s.sinks.contains(topic)) {
-                if holders.iter().all(|holder| holder.id != writer.id) {
-                    holders.push(writer);
-                    topics.extend(writer.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_))));
-                }
+/// Returns the sub-topologies whose stores and topics must keep the input bytes, so that they reach `subtopology`.
+pub fn input_key_holders<'a>(topology: &'a Topology, subtopology: &Subtopology) -> Vec<&'a Subtopology> {
+    let is_indirect = |input: &&TopicRef| {
+        key_preserving_sink(topology, input).is_some_and(|sink| loses_source_record(&topology.inner.nodes, sink))
+    };
+    let mut topics: Vec<&TopicRef> = subtopology.sources.iter().filter(is_indirect).collect();
+    let mut holders: Vec<&Subtopology> = Vec::new();
+    while let Some(topic) = topics.pop() {
+        for writer in topology.subtopologies().iter().filter(|s| s.sinks.contains(topic)) {
+            if holders.iter().all(|holder| holder.id != writer.id) {
+                holders.push(writer);
+                topics.extend(writer.sources.iter().filter(|topic| is_internal(topic)));
             }
         }
-        holders
     }
+    holders
+}
 
-    /// Partitions the [inputs](Self::inputs_with_source_keys) of a sub-topology by input bytes. The partition of a row
-    /// can then no longer be computed from its stored key.
-    #[doc(hidden)]
-    pub fn partition_by_input(&mut self, subtopology: &Subtopology) {
-        let topology = self.clone();
-        let holders = topology.input_key_holders(subtopology);
-        let upstream = holders.iter().flat_map(|holder| &holder.sources);
-        for input in topology
-            .inputs_with_source_keys(subtopology)
-            .into_iter()
-            .chain(upstream)
-        {
-            if let TopicRef::Internal(topic) = input {
-                self.by_input_key.push(topic.name.clone());
-            }
-        }
-        self.input_key_holders.extend(holders.iter().map(|holder| holder.id));
+/// Partitions the [inputs](inputs_with_source_keys) of a sub-topology by input bytes. The partition of a row can then
+/// no longer be computed from its stored key.
+pub fn partition_by_input(topology: &mut Topology, subtopology: &Subtopology) {
+    let original = topology.clone();
+    let mut inputs = inputs_with_source_keys(&original, subtopology);
+    for holder in input_key_holders(&original, subtopology) {
+        inputs.extend(holder.sources.iter().filter(|topic| is_internal(topic)));
+        topology.input_key_holders.push(holder.id);
     }
-
-    /// Returns whether the stores of a node's sub-topology hold keys in the encoding of the input.
-    pub(crate) fn keeps_input_keys(&self, node: usize) -> bool {
-        let mut subtopologies = self.subtopologies().iter();
-        subtopologies
-            .any(|subtopology| self.input_key_holders.contains(&subtopology.id) && subtopology.nodes.contains(&node))
-    }
-
-    /// Returns whether a repartition topic is partitioned by input bytes.
-    #[doc(hidden)]
-    pub fn is_partitioned_by_input(&self, topic: &TopicRef) -> bool {
-        matches!(topic, TopicRef::Internal(topic) if self.by_input_key.contains(&topic.name))
-    }
+    let names = inputs.into_iter().map(|topic| topic.name().clone());
+    topology.by_input_key.extend(names);
 }

@@ -1,8 +1,18 @@
-//! The effects of a deployment on stored data.
-pub(super) mod added_features;
-pub(super) mod backfill;
-pub(super) mod dry_run;
+//! The effects of a deployment on stored data, as functions of a topology. Not a stable interface.
+mod added_features;
+mod backfill;
+mod dry_run;
 pub mod growth;
-pub(super) mod input_partitioning;
+mod input_partitioning;
+mod keys;
 pub mod manifest;
-pub(super) mod returning;
+mod returning;
+
+pub use added_features::mark_added_features;
+pub use backfill::{BackfillPlan, plan_backfill};
+pub use dry_run::{CommittedTask, predict_backfill};
+pub use growth::{coupled_clocks, stateful_inputs, store_move};
+pub use input_partitioning::{input_key_holders, inputs_with_source_keys, partition_by_input};
+pub use keys::{StoreKeys, input_routes, move_obstacle, store_keys};
+pub use manifest::manifest_of;
+pub use returning::{OutdatedEntries, aggregates_table, outdated_entries};

@@ -4,11 +4,12 @@
 //! back-fill, which sends the existing rows of a table to a new operator; see `engine/marks.rs`.
 use std::collections::BTreeSet;
 
+use super::{backfill::targets, dry_run::build_empty_task};
 use crate::engine::{
     backfill::{DONE, TableRole},
     marks::Mark,
 };
-use crate::topology::{Topology, backfill::targets, node::Role};
+use crate::topology::{Topology, node::Role};
 
 /// Entries of offset metadata that must not be used.
 pub struct OutdatedEntries {
@@ -34,47 +35,46 @@ impl OutdatedEntries {
     }
 }
 
-#[doc(hidden)]
-impl Topology {
-    /// Returns the entries that are outdated because `stores` start empty. If `with_joins` is set, the back-fill marks
-    /// of all table joins and rankings are outdated too.
-    pub fn outdated_entries(&self, stores: &[&str], with_joins: bool) -> OutdatedEntries {
-        let rolling = self.inner.nodes.iter().filter(|node| node.role == Role::Rolling);
-        let rolling = rolling.filter(|node| node.stores.iter().any(|store| stores.contains(&&**store)));
-        let backfill_ids = self.backfill_target_ids(|role, id| {
-            (with_joins && matches!(role, TableRole::Consumer { .. }))
-                || stores.contains(&id.split('/').next().unwrap_or(id))
-        });
-        let added_at_marks = rolling.clone().map(|node| Mark::AddedAt.name(&node.name));
-        OutdatedEntries {
-            marks: backfill_ids
-                .iter()
-                .map(|id| Mark::BackfillProgress.name(id))
-                .chain(added_at_marks)
-                .collect(),
-            clocks: rolling
-                .flat_map(|node| &node.stores)
-                .map(|store| format!("{store}/0"))
-                .collect(),
+/// Returns the entries that are outdated because `stores` start empty. If `with_joins` is set, the back-fill marks
+/// of all table joins and rankings are outdated too.
+pub fn outdated_entries(topology: &Topology, stores: &[&str], with_joins: bool) -> OutdatedEntries {
+    let rolling = topology.inner.nodes.iter().filter(|node| node.role == Role::Rolling);
+    let rolling = rolling.filter(|node| node.stores.iter().any(|store| stores.contains(&&**store)));
+    let backfill_ids = backfill_target_ids(topology, |role, id| {
+        (with_joins && matches!(role, TableRole::Consumer { .. }))
+            || stores.contains(&id.split('/').next().unwrap_or(id))
+    });
+    let added_at_marks = rolling.clone().map(|node| Mark::AddedAt.name(&node.name));
+    OutdatedEntries {
+        marks: backfill_ids
+            .iter()
+            .map(|id| Mark::BackfillProgress.name(id))
+            .chain(added_at_marks)
+            .collect(),
+        clocks: rolling
+            .flat_map(|node| &node.stores)
+            .map(|store| format!("{store}/0"))
+            .collect(),
+    }
+}
+
+/// Returns whether the store belongs to a table aggregation. A second back-fill would make it count each row twice.
+pub fn aggregates_table(topology: &Topology, store: &str) -> bool {
+    !backfill_target_ids(topology, |role, id| *role == TableRole::Other && id == store).is_empty()
+}
+
+/// Returns the IDs of the selected operators among those that can be back-filled.
+fn backfill_target_ids(topology: &Topology, is_selected: impl Fn(&TableRole, &str) -> bool) -> Vec<String> {
+    let mut selected = Vec::new();
+    for graph in topology
+        .subtopologies()
+        .iter()
+        .filter_map(|s| build_empty_task(topology, s))
+    {
+        let parts = &graph.backfill.parts;
+        for (node, ids) in targets(&topology.inner, parts) {
+            selected.extend(ids.into_iter().filter(|id| is_selected(&parts[node].role, id)));
         }
     }
-
-    /// Returns whether the store belongs to a table aggregation. A second back-fill would make it count each row twice.
-    pub fn aggregates_table(&self, store: &str) -> bool {
-        !self
-            .backfill_target_ids(|role, id| *role == TableRole::Other && id == store)
-            .is_empty()
-    }
-
-    /// Returns the IDs of the selected operators among those that can be back-filled.
-    fn backfill_target_ids(&self, is_selected: impl Fn(&TableRole, &str) -> bool) -> Vec<String> {
-        let mut selected = Vec::new();
-        for graph in self.subtopologies().iter().filter_map(|s| self.build_empty_task(s)) {
-            let parts = &graph.backfill.parts;
-            for (node, ids) in targets(&self.inner, parts) {
-                selected.extend(ids.into_iter().filter(|id| is_selected(&parts[node].role, id)));
-            }
-        }
-        selected
-    }
+    selected
 }

@@ -10,7 +10,10 @@ use crate::{
     cluster::{Isolation, OffsetToCommit, TopicPartition},
     dsl::{
         engine::{Subtopology, TopicRef},
-        topology::growth::{Growth, Obstacle},
+        topology::{
+            changes,
+            growth::{Growth, Obstacle},
+        },
     },
     runtime::{REQUEST_TIMEOUT, deployment::AttemptResult, identity::TopicIds},
     task::{
@@ -42,7 +45,7 @@ impl StateMove<'_> {
         let topics = inputs.iter().flatten().chain(stores.iter().map(|store| &store.source));
         let ids = TopicIds::fetch(self.reader.admin, topics.cloned().collect(), REQUEST_TIMEOUT).map_err(failure)?;
         let cluster = Lineage::hash(&self.reader.admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default());
-        let stateful = self.topology.stateful_inputs(part);
+        let stateful = changes::stateful_inputs(self.topology, part);
         for (input, [name, _]) in part.sources.iter().zip(&inputs) {
             let is_rehashed = growth.rehashes && stateful.contains(input);
             let count = old.old_count(name).max(if is_rehashed { growth.old } else { 0 });
@@ -59,7 +62,7 @@ impl StateMove<'_> {
         let emitting = stores.iter().filter(|store| store.plan.has_emit_position);
         let emitting: Vec<&str> = emitting.map(|store| &*store.plan.spec.name).collect();
         let reject = |Obstacle(cause, remedy)| rejection(format!("sub-topology {}: {cause}", part.id), remedy);
-        let (clocks, mut offsets) = (self.topology.coupled_clocks(part), Vec::new());
+        let (clocks, mut offsets) = (changes::coupled_clocks(self.topology, part), Vec::new());
         for n in 0..growth.new {
             let of_task = |n| {
                 inputs

@@ -17,7 +17,7 @@ use crate::{
     dsl::{
         engine::{Subtopology, TopicRef},
         fnv::hash64,
-        topology::{growth::Growth, manifest::compare},
+        topology::{changes, growth::Growth, manifest::compare},
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -108,7 +108,7 @@ impl StateMove<'_> {
     }
 
     async fn check_versions(&mut self) -> AttemptResult {
-        let (from, own) = (self.from, self.topology.manifest_of(self.from));
+        let (from, own) = (self.from, changes::manifest_of(self.topology, self.from));
         let mut sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
         if sources.any(|source| matches!(source, TopicRef::Pattern(_))) {
             return Err(rejection(
@@ -185,7 +185,8 @@ impl StateMove<'_> {
                 SAME_VERSION_ADVICE,
             ));
         }
-        let internal = Vec::from_iter(self.topology.manifest_of(from).internal_topics().into_iter().cloned());
+        let manifest = changes::manifest_of(self.topology, from);
+        let internal = Vec::from_iter(manifest.internal_topics().into_iter().cloned());
         let mut bounds = self.bounds(&internal, Isolation::ReadCommitted)?;
         if let Some(missing) = internal.iter().find(|topic| count_in(&bounds, topic) == 0) {
             return Err(rejection(format!("{missing} does not exist"), SAME_VERSION_ADVICE));
@@ -224,7 +225,7 @@ impl StateMove<'_> {
             let old = changelog.map(|topic| count_in(&inventory.bounds, &topic.full_name(self.from)));
             let old = old.or_else(|| part.sources.iter().map(old_count).max()).unwrap_or(0);
             let new = part.sources.iter().map(new_count).max().unwrap_or(0);
-            let stateful = self.topology.stateful_inputs(part);
+            let stateful = changes::stateful_inputs(self.topology, part);
             let rehashes = stateful
                 .iter()
                 .any(|topic| old != new || old_count(topic) != new_count(topic));
@@ -251,7 +252,7 @@ impl StateMove<'_> {
             }
             // Partitions cannot be removed, so a dry run must work before any are added. Check as if every store grew.
             for (growth, part) in growths.iter_mut().zip(parts) {
-                growth.rehashes = !self.topology.stateful_inputs(part).is_empty();
+                growth.rehashes = !changes::stateful_inputs(self.topology, part).is_empty();
             }
         }
         Ok(growths)
@@ -267,7 +268,7 @@ impl StateMove<'_> {
                 .unwrap_or_default()
         };
         for name in part.stores.iter().map(|store| &store.spec.name) {
-            let planned = self.topology.store_move(name, id, growths, accepts_loss);
+            let planned = changes::store_move(self.topology, name, id, growths, accepts_loss);
             if let Some(planned) = planned.map_err(|obstacle| store_rejection(name, obstacle))? {
                 let source = changelog(planned.rows.source().as_ref().unwrap_or(name), self.from);
                 stores.push(Store::new(planned, source, changelog(name, id)));

@@ -11,8 +11,8 @@ use super::{TaskManager, opening::task_build_error, slot::Slot};
 use crate::{
     cluster::{OffsetToCommit, TaskId},
     config::TopologyChanges,
-    dsl::engine::repeats,
     dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
+    dsl::{engine::repeats, topology::changes},
     error::{Error, ErrorKind, Result},
     runtime::deployment::backfill_error,
     runtime::stream::context::{BATCH_RECORDS, ThreadContext},
@@ -102,7 +102,7 @@ impl TaskManager {
         let Some(subtopology) = topology.subtopologies().iter().find(|s| s.id == id.subtopology) else {
             return Ok(());
         };
-        topology.mark_added_features(subtopology, task.graph(), &|topic, name| {
+        changes::mark_added_features(topology, subtopology, task.graph(), &|topic, name| {
             highest_metadata_value(
                 &self.expiry.offsets,
                 &topic.full_name(&self.cx.config.application_id),
@@ -185,9 +185,12 @@ impl TaskManager {
 
 /// Returns whether the task needs a back-fill. Fails if the back-fill cannot produce the correct state.
 fn plan_backfill(task: &Task, source_table_stores: &[Arc<str>], cx: &ThreadContext) -> Result<bool> {
-    let obstacles = cx
-        .topology
-        .plan_backfill(task.graph(), source_table_stores, cx.config.exactly_once());
+    let obstacles = changes::plan_backfill(
+        &cx.topology,
+        task.graph(),
+        source_table_stores,
+        cx.config.exactly_once(),
+    );
     for obstacle in obstacles.map_err(|error| task_build_error(*error, task.name().clone()))? {
         let error = backfill_error(obstacle).task(task.name().clone());
         if cx.config.topology_changes != TopologyChanges::Always {

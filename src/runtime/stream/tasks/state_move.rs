@@ -8,8 +8,8 @@ use super::TaskManager;
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
-    dsl::engine::repeats,
     dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef},
+    dsl::{engine::repeats, topology::changes},
     error::{Error, ErrorKind, Result},
     restore::{Mover, MovingStore},
     runtime::stream::context::BACKOFF,
@@ -62,7 +62,7 @@ impl TaskManager {
             .filter(|_| is_merging)
             .map_or(&[][..], |s| &s.stores);
         for (index, store) in (0..).zip(stores).filter(|(_, store)| !store.spec.logging) {
-            let keys = self.cx.topology.store_keys(&store.spec, &self.cx.config.application_id);
+            let keys = changes::store_keys(&self.cx.topology, &store.spec, &self.cx.config.application_id);
             if keys.is_some_and(|keys| keys.repartition_topic().is_some()) {
                 let (name, store) = (task_name(id), &*store.spec.name);
                 repeats::warn(
@@ -86,7 +86,7 @@ impl TaskManager {
         let (part, application_id) = (self.subtopology(task.id())?, &self.cx.config.application_id);
         let count = |topic: &String| self.cx.views.partitions(std::slice::from_ref(topic));
         let stores = part.stores.iter().filter_map(|store| {
-            let keys = self.cx.topology.store_keys(&store.spec, application_id)?;
+            let keys = changes::store_keys(&self.cx.topology, &store.spec, application_id)?;
             let partitions = count(keys.repartition_topic()?)?;
             let changelog = store.changelog.as_ref()?.full_name(application_id);
             let changelog = TopicPartition::new(changelog, task.id().partition);

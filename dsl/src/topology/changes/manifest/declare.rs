@@ -9,47 +9,29 @@ use millstream_state::StoreKind;
 use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
 use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
-    clocks::is_window_suppression,
-    deadlines::deadline_stores,
-    holding::reachable_from,
-    node::{Node, Role, ancestors, descendants, is_internal, parents, reachable, store_owner, store_users},
-    time_flow::{Flow, Flows, operator_parts, timing},
+    analysis::time_flow::TimeFlow,
+    node::{
+        Node, Role, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, reachable,
+        reachable_from, store_owner, store_users, topics_read,
+    },
 };
 
-impl Topology {
-    /// Returns the [description](Self::describe) and the settings of every stateful operator, as JSON.
-    ///
-    /// Save it for each version: `millstream topology diff` compares two such files as start-up would.
-    #[must_use]
-    pub fn manifest(&self) -> String {
-        let mut manifest = self.manifest_of("APP");
-        manifest.description = Some(self.describe());
-        manifest.encode()
-    }
-
-    #[doc(hidden)]
-    pub fn manifest_of(&self, application_id: &str) -> Manifest {
-        let (data, mut manifest) = (&*self.inner, Manifest::default());
-        let time_flows = TimeFlows::new(data);
-        for subtopology in &data.subtopologies {
-            let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
-            manifest
-                .repartition_topics
-                .extend(full_topic_names(internal, application_id));
-            for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
-                if let Some(owner) =
-                    store_owner(&data.nodes, &store.spec.name).filter(|owner| subtopology.nodes.contains(owner))
-                {
-                    let entry = store_entry(data, &time_flows, (subtopology, owner), store, application_id);
-                    manifest.stores.insert(store.spec.name.to_string(), entry);
-                }
-            }
+pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
+    let (data, mut manifest) = (&*topology.inner, Manifest::default());
+    let topics = data.analysis.repartition_topics().values();
+    manifest.repartition_topics = topics.map(|topic| topic.full_name(application_id)).collect();
+    for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
+        if let Some(owner) = store_owner(&data.nodes, &store.spec.name)
+            && let Some(subtopology) = data.subtopology_of(owner)
+        {
+            let entry = store_entry(data, subtopology, owner, store, application_id);
+            manifest.stores.insert(store.spec.name.to_string(), entry);
         }
-        manifest.ordered = self.event_time().ordering_slack().is_some();
-        let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
-        manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
-        manifest
     }
+    manifest.ordered = topology.event_time().ordering_slack().is_some();
+    let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
+    manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
+    manifest
 }
 
 /// Returns the full names of the topics, or an empty set if any of them is a pattern.
@@ -58,22 +40,14 @@ fn full_topic_names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, applicat
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
 }
 
-fn store_entry(
-    data: &TopologyData,
-    time_flows: &TimeFlows,
-    (part, index): (&Subtopology, usize),
-    store: &StoreBuilder,
-    id: &str,
-) -> Store {
-    let nodes = &data.nodes;
+fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &StoreBuilder, id: &str) -> Store {
+    let (nodes, time) = (&data.nodes, data.analysis.time());
     let upstream_nodes_via = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
         operator_parts(nodes, index)
             .flat_map(|part| reachable(part, step))
             .collect()
     };
-    let topics = |indices: &BTreeSet<usize>| -> Vec<TopicRef> {
-        indices.iter().flat_map(|n| nodes[*n].source_topics()).collect()
-    };
+    let topics = |indices: &BTreeSet<usize>| topics_read(nodes, indices.iter().copied());
     let in_task = upstream_nodes_via(&|n| nodes[n].parents.clone());
     let (inputs, upstream) = (topics(&in_task), topics(&upstream_nodes_via(&|n| parents(nodes, n))));
     let through_tables = upstream_nodes_via(&|n| match nodes[n].role {
@@ -113,53 +87,36 @@ fn store_entry(
             .map(|table| table.spec.name.to_string())
             .collect(),
         converted_inputs: full_topic_names(&converted, id),
-        delays_other_tasks: time_flows.delays_other_tasks(nodes, part, index),
-        delays_own_task: time_flows.delays_own_task(nodes, index, store),
-        hold_ms: time_flows.hold_ms(nodes, index, &in_task),
+        delays_other_tasks: delays_other_tasks(time, nodes, part, index),
+        delays_own_task: delays_own_task(time, nodes, index, store),
+        hold_ms: hold_ms(time, nodes, index, &in_task),
     }
 }
 
-/// How event time passes through each node.
-struct TimeFlows {
-    flows: Vec<Flow>,
-    has_clock: Vec<bool>,
+/// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input. Returns `None` if the
+/// node has no clock or reads no repartition topic. `in_task` lists the node's ancestors in its own task.
+fn hold_ms(time: &TimeFlow, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
+    let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
+    let holds = in_task.iter().filter(is_repartitioned).map(|n| time.lag_ms(*n));
+    holds.max().filter(|_| time.has_clock(index))
 }
 
-impl TimeFlows {
-    fn new(data: &TopologyData) -> Self {
-        let mut has_clock: Vec<_> = data.nodes.iter().map(|node| timing(node).is_some()).collect();
-        for timed_store in deadline_stores(&data.nodes, &data.stores) {
-            has_clock[timed_store.owner] = true;
-        }
-        let flows = Flows::compute(&data.nodes);
-        Self { flows, has_clock }
-    }
+fn delays_own_task(time: &TimeFlow, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
+    let downstream_of = |n: usize| descendants(nodes, n).into_iter();
+    let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && time.windows(*n).contains(&index);
+    let holds = |n: &usize| nodes[*n].holds_results();
+    // In a stream join, one node writes the store, and the node that reads it delays the results. Check both nodes.
+    let own = store_users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
+    let delaying_nodes = downstream_of(index).filter(suppresses).chain(own.filter(holds));
+    delaying_nodes.flat_map(downstream_of).any(|n| time.has_clock(n))
+}
 
-    /// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input. Returns `None` if the
-    /// node has no clock or reads no repartition topic. `in_task` lists the node's ancestors in its own task.
-    fn hold_ms(&self, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
-        let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
-        let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);
-        holds.max().filter(|_| self.has_clock[index])
-    }
-
-    fn delays_own_task(&self, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
-        let downstream_of = |n: usize| descendants(nodes, n).into_iter();
-        let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
-        let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
-        // In a stream join, one node writes the store, and the node that reads it delays the results. Check both nodes.
-        let own = store_users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
-        let delaying_nodes = downstream_of(index).filter(suppresses).chain(own.filter(holds));
-        delaying_nodes.flat_map(downstream_of).any(|n| self.has_clock[n])
-    }
-
-    fn delays_other_tasks(&self, nodes: &[Node], subtopology: &Subtopology, index: usize) -> bool {
-        let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
-            .into_iter()
-            .partition(|n| subtopology.nodes.contains(n));
-        let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
-        own.into_iter().chain(operator_parts(nodes, index)).any(holds) && others.into_iter().any(|n| self.has_clock[n])
-    }
+fn delays_other_tasks(time: &TimeFlow, nodes: &[Node], subtopology: &Subtopology, index: usize) -> bool {
+    let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
+        .into_iter()
+        .partition(|n| subtopology.nodes.contains(n));
+    let holds = |n: usize| nodes[n].holds_results();
+    own.into_iter().chain(operator_parts(nodes, index)).any(holds) && others.into_iter().any(|n| time.has_clock(n))
 }
 
 /// Adds the settings of the store to those of its operator.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use compare::{Change, Risk, Verdict, compare};
+pub use declare::manifest_of;
 pub(crate) use settings::{Kind, ON_WINDOW_CLOSE, Setting, Settings};
 
 /// The version of the JSON format.
