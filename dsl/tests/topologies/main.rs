@@ -17,6 +17,7 @@ mod own_serdes;
 mod processors;
 mod random;
 mod rolling;
+mod routes;
 mod shorthands;
 mod speed_warnings;
 mod stores;
