@@ -2,7 +2,7 @@
 //!
 //! Otherwise a task could restore a store update after a crash although the output of that update was lost. Each
 //! changelog has a *rank*, which is higher for downstream stores. After the output is acknowledged, the changelogs are
-//! written one rank at a time, the highest first. See `Topology::changelog_rank`.
+//! written one rank at a time, the highest first. See `ChangelogOrder::rank`.
 use std::{cell::RefCell, sync::Arc};
 
 use rustc_hash::FxHashSet;
