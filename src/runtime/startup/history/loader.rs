@@ -114,7 +114,7 @@ impl Loader {
         }
         if self.history.is_some() {
             checks::check_source_is_complete(session, &self.source, self.cut_over, session.timer.now().wall_ms)?;
-            if self.topology.keeps_state_by_partition(&self.source) {
+            if self.topology.history_plan().keeps_state_by_partition(&self.source) {
                 self.sample = KeySample::take(session, &self.source).await?;
             }
         }

@@ -6,6 +6,7 @@
 use super::survey::{PlacementSurvey, routed_stores};
 use crate::{
     dsl::engine::Subtopology,
+    dsl::topology::changes,
     error::{Error, ErrorKind},
     runtime::{
         io::retry::AttemptResult,
@@ -21,9 +22,9 @@ pub(super) async fn keep_if_needed(
     subtopology: &Subtopology,
 ) -> AttemptResult {
     let id = &session.config.application_id;
-    let candidates = found.topology.inputs_with_source_keys(subtopology);
+    let candidates = changes::inputs_with_source_keys(&found.topology, subtopology);
     let candidates: Vec<String> = candidates.iter().map(|topic| topic.full_name(id)).collect();
-    let cannot_move = |topic: &String| found.topology.move_obstacle(subtopology, topic, id).is_some();
+    let cannot_move = |topic: &String| changes::move_obstacle(&found.topology, subtopology, topic, id).is_some();
     let (stores, unlogged) = routed_stores(&found.topology, subtopology, id);
     if candidates.is_empty() || (!candidates.iter().any(cannot_move) && unlogged.is_empty()) {
         return Ok(());
@@ -45,7 +46,7 @@ pub(super) async fn keep_if_needed(
     }
     if keeps_old_partitioning {
         check_input_key_stores(session, found, subtopology, &candidates).await?;
-        found.topology.partition_by_input(subtopology);
+        changes::partition_by_input(&mut found.topology, subtopology);
     }
     found.is_required = was_required;
     Ok(())
@@ -61,7 +62,7 @@ async fn check_input_key_stores(
 ) -> AttemptResult {
     let (id, holders) = (
         &session.config.application_id,
-        found.topology.input_key_holders(subtopology),
+        changes::input_key_holders(&found.topology, subtopology),
     );
     if holders.is_empty() {
         return Ok(());

@@ -163,7 +163,7 @@ async fn count(session: &mut Session<'_>, topology: &Topology, what: &Counted) -
             partitions,
         } => {
             let is_misplaced = |partition, key: &[u8]| {
-                let key = topology.record_key(store, key);
+                let key = crate::dsl::store::record_key(topology, store, key);
                 key.is_some_and(|key| partition_of(&key, *partitions) != partition)
             };
             count_rows(session, topic, SAMPLE_RECORDS, is_misplaced).await

@@ -12,6 +12,7 @@ use std::{
 
 use crate::{
     cluster::{Isolation, TopicPartition},
+    dsl::topology::changes,
     dsl::{
         engine::{Subtopology, TopicRef, Topology, murmur2},
         topology::{KeyRoute, StoreKeys},
@@ -112,9 +113,7 @@ impl<'a> PlacementSurvey<'a> {
     /// Scans for misplaced rows and records. Skips the partitions of checked tasks unless `with_checked` is set.
     pub(super) async fn take(&self, session: &mut Session<'_>, with_checked: bool) -> AttemptResult<Findings> {
         let mut findings = Findings::default();
-        let routes = self
-            .topology
-            .input_routes(self.subtopology, &session.config.application_id);
+        let routes = changes::input_routes(self.topology, self.subtopology, &session.config.application_id);
         let mut changelogs: Vec<Changelog<'_>> = Vec::new();
         for (keys, topic) in self.stores {
             changelogs.extend(self.partitions(topic).map(|range| (keys, range)));
@@ -163,7 +162,7 @@ impl<'a> PlacementSurvey<'a> {
         if sources.is_empty() {
             sources = self.upstream_topics();
         }
-        let routes = self.topology.input_routes(self.subtopology, id);
+        let routes = changes::input_routes(self.topology, self.subtopology, id);
         let routes: Vec<_> = routes.iter().filter(|(input, _)| topics.contains(input)).collect();
         let ranges = tails(session.bounds(&sources, session.config.isolation())?, SAMPLE_RECORDS);
         let mut is_foreign = false;

@@ -13,7 +13,7 @@ use super::{Context, Plan, review::Review};
 use crate::{
     dsl::{
         engine::{ProcessError, Subtopology},
-        topology::CommittedTask,
+        topology::changes::{BackfillPlan, CommittedTask, predict_backfill},
     },
     runtime::{
         restore::source_tables::is_restored,
@@ -39,31 +39,34 @@ pub(super) fn check(review: &Review<'_>, placement: &Placement, corrections: &Of
     for (index, subtopology) in cx.topology.subtopologies().iter().enumerate() {
         let rows_move = placement.misplaced.iter().any(|rows| rows.subtopology == index);
         let mut outcome = simulate(cx, subtopology, &offsets, false)?;
-        if outcome.is_err() {
-            // The error may be due to a `suppress` buffer that is in fact empty.
+        if outcome.as_ref().is_some_and(|found| !found.obstacles.is_empty()) {
+            // The obstacle may be a `suppress` buffer that is in fact empty.
             outcome = simulate(cx, subtopology, &offsets, true)?;
         }
-        match outcome {
-            Err(obstacle) if !review.accepts_all() => plan.rejections.push(backfill_error(obstacle)),
-            Err(_) | Ok(true) if rows_move => plan.rejections.push(move_with_backfill_error()),
-            _ => {}
-        }
+        let Some(BackfillPlan { operator, obstacles }) = outcome else {
+            plan.warnings.push(format!("the operators of sub-topology {} cannot be created without their state, so each task checks its own back-fill", subtopology.id));
+            continue;
+        };
+        let obstacles = obstacles.into_iter().filter(|_| !review.accepts_all());
+        plan.rejections.extend(obstacles.map(backfill_error));
+        plan.rejections
+            .extend((rows_move && operator.is_some()).then(move_with_backfill_error));
     }
     Ok(())
 }
 
-/// Returns whether a task needs a back-fill, or why it is impossible. A changelog that is not empty is assumed to have
+/// Runs the planner of the tasks without their state. A changelog that is not empty is assumed to have
 /// rows, unless `scans_buffers` is set and it belongs to `suppress`.
 fn simulate(
     cx: Context<'_>,
     subtopology: &Subtopology,
     offsets: &Offsets,
     scans_buffers: bool,
-) -> Known<Result<bool, ProcessError>> {
+) -> Known<Option<BackfillPlan>> {
     let id = &cx.config.application_id;
     let (mut tasks, mut replayed) = (tasks(subtopology, id, offsets), Vec::<Arc<str>>::new());
     if tasks.is_empty() {
-        return Ok(Ok(false));
+        return Ok(Some(BackfillPlan::default()));
     }
     for store in subtopology.stores.iter().filter(|store| is_restored(store)) {
         let (name, is_scanned) = (
@@ -90,7 +93,7 @@ fn simulate(
         }
     }
     let tasks = Vec::from_iter(tasks.into_values());
-    Ok(BACKFILL(
+    Ok(predict_backfill(
         cx.topology,
         subtopology,
         &tasks,

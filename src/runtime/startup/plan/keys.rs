@@ -6,6 +6,7 @@
 
 use super::{Action, Context, Plan, changed, review::Review};
 use crate::{
+    dsl::topology::changes,
     error::{Error, ErrorKind},
     runtime::{
         shared::topology::internal_names,
@@ -40,7 +41,8 @@ pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut
     let (topology, id) = (&placement.topology, &cx.config.application_id);
     for rows in &placement.misplaced {
         for topic in &rows.changed {
-            if let Some(why) = topology.move_obstacle(&topology.subtopologies()[rows.subtopology], topic, id) {
+            if let Some(why) = changes::move_obstacle(topology, &topology.subtopologies()[rows.subtopology], topic, id)
+            {
                 let error = changed(format!(
                     "the key encoding of {topic} has changed, and its rows cannot move: {why}"
                 ));

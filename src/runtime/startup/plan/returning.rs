@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::{Action, Plan, changed, review::Review};
 use crate::{
     cluster::OffsetToCommit,
+    dsl::topology::changes,
     runtime::startup::{facts::Known, session::Offsets},
     task::CommittedMetadata,
 };
@@ -39,8 +40,8 @@ pub(super) fn correct_offsets(review: &Review<'_>, plan: &mut Plan) -> Known<Off
     for (_, store) in added.filter(|(_, store)| is_alone && store.task_inputs.iter().any(was_read)) {
         returning.extend(store.inputs.iter().filter(|topic| !was_read(topic)).map(String::as_str));
     }
-    let outdated = topology.outdated_entries(&stores, false);
-    let with_joins = (!returning.is_empty()).then(|| topology.outdated_entries(&stores, true));
+    let outdated = changes::outdated_entries(topology, &stores, false);
+    let with_joins = (!returning.is_empty()).then(|| changes::outdated_entries(topology, &stores, true));
     let correct = |offset: &OffsetToCommit| {
         let is_returning = returning.contains(&*offset.partition.topic);
         let outdated = with_joins.as_ref().filter(|_| is_returning).unwrap_or(&outdated);

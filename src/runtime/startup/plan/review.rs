@@ -5,6 +5,7 @@ use super::{CHANGES_DISABLED, Context, Plan, changed, format_list, risks};
 use crate::{
     cluster::{GroupDescription, derivation::all_inputs},
     config::TopologyChanges,
+    dsl::topology::changes,
     dsl::topology::{
         HistoryPlan,
         manifest::{Change, Changelog, Manifest, Risk, Verdict, compare},
@@ -34,7 +35,10 @@ impl<'a> Review<'a> {
             cx.facts.manifest.as_ref().ok_or(Unknown::Manifest)?,
             &cx.config.application_id,
         );
-        let (mut old, new) = (stored.get().cloned().unwrap_or_default(), cx.topology.manifest_of(id));
+        let (mut old, new) = (
+            stored.get().cloned().unwrap_or_default(),
+            changes::manifest_of(cx.topology, id),
+        );
         complete_from_group(&mut old, cx.facts.group.as_ref(), id);
         Ok(Self {
             cx,

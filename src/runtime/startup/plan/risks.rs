@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Plan, partitioning, review::Review};
 use crate::{
     cluster::OffsetToCommit,
+    dsl::topology::changes,
     dsl::topology::{
         HistoryPlan,
         manifest::{Risk, Store},
@@ -59,7 +60,7 @@ fn rows(review: &Review<'_>, plan: &Plan, name: &str, risk: Risk) -> Known<Optio
         && retired.offsets == input_offset_sum(facts, store)?
     {
         let why = "it has missed no input, but a back-fill would count the rows of its table again";
-        return Ok((has_rows && review.cx.topology.aggregates_table(name)).then(|| why.to_owned()));
+        return Ok((has_rows && changes::aggregates_table(review.cx.topology, name)).then(|| why.to_owned()));
     }
     Ok(match risk {
         Risk::Rows | Risk::Conflict if has_rows => Some(format!("{topic} is not empty")),

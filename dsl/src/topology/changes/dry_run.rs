@@ -1,0 +1,61 @@
+//! Plans the back-fills of a deployment without the tasks' state, so that start-up can reject it before any task has run.
+//!
+//! A back-fill sends the existing rows of a table to an operator that was added to it; see `backfill.rs`.
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+
+use millstream_state::{NoChangelog, StateEngine, TaskState};
+
+use super::backfill::{BackfillPlan, plan_backfill_with};
+use crate::engine::{NoOutput, TaskEnvironment, TaskGraph};
+use crate::topology::{Subtopology, Topology, instantiate::assemble_task};
+
+/// The committed state of a task, as read from the cluster.
+pub struct CommittedTask {
+    /// The entries of its offset metadata, sorted.
+    pub entries: Vec<(String, i64)>,
+    /// The highest timestamp that each source has delivered, or -1.
+    pub source_times: Vec<i64>,
+    /// The stores that have rows.
+    pub filled: BTreeSet<Arc<str>>,
+}
+
+/// Returns the first operator that any of `tasks` would back-fill, and the obstacles of the first task that has any.
+/// `replayed` lists the stores that can be restored from their source topics.
+///
+/// Returns `None` if planning itself fails. The running task reports that failure.
+pub fn predict_backfill(
+    topology: &Topology,
+    subtopology: &Subtopology,
+    tasks: &[CommittedTask],
+    replayed: &[Arc<str>],
+    is_exactly_once: bool,
+) -> Option<BackfillPlan> {
+    let (graph, mut combined) = (build_empty_task(topology, subtopology)?, BackfillPlan::default());
+    for task in tasks {
+        graph.restore_marks(&task.entries, &task.source_times);
+        let plan = plan_backfill_with(topology, &graph, replayed, Some(&task.filled), is_exactly_once).ok()?;
+        combined.operator = combined.operator.or(plan.operator);
+        if combined.obstacles.is_empty() {
+            combined.obstacles = plan.obstacles;
+        }
+    }
+    Some(combined)
+}
+
+pub(super) fn build_empty_task(topology: &Topology, subtopology: &Subtopology) -> Option<TaskGraph> {
+    let stores = subtopology.stores.iter().chain(topology.global_stores());
+    let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
+    let task_id: Arc<str> = format!("{}_0", subtopology.id).into();
+    let database = StateEngine::in_memory().open_task(&task_id, &specs).ok()?;
+    let environment = TaskEnvironment {
+        application_id: "".into(),
+        task_id,
+        partition: 0,
+        collector: Rc::new(NoOutput),
+        state: TaskState::new(database, Rc::new(NoChangelog), 0),
+        handlers: Arc::default(),
+        wall_clock_ms: 0,
+    };
+    // The processors are created, but never initialized.
+    assemble_task(topology, subtopology.id, environment, false).ok()
+}

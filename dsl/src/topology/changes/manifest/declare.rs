@@ -1,0 +1,148 @@
+//! Derives the manifest of a topology: the stores, topics and settings that its stored data depends on.
+//!
+//! An operator has a *clock* if it acts on event time, as windows and timers do. An operator *holds* results if it
+//! emits them later with their old timestamps, as `suppress` does.
+use std::collections::BTreeSet;
+
+use millstream_state::StoreKind;
+
+use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
+use crate::topology::{
+    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
+    analysis::time_flow::TimeFlow,
+    node::{
+        Node, Role, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, reachable,
+        reachable_from, store_owner, store_users, topics_read,
+    },
+};
+
+pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
+    let (data, mut manifest) = (&*topology.inner, Manifest::default());
+    let topics = data.analysis.repartition_topics().values();
+    manifest.repartition_topics = topics.map(|topic| topic.full_name(application_id)).collect();
+    for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
+        if let Some(owner) = store_owner(&data.nodes, &store.spec.name)
+            && let Some(subtopology) = data.subtopology_of(owner)
+        {
+            let entry = store_entry(data, subtopology, owner, store, application_id);
+            manifest.stores.insert(store.spec.name.to_string(), entry);
+        }
+    }
+    manifest.ordered = topology.event_time().ordering_slack().is_some();
+    let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
+    manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
+    manifest
+}
+
+/// Returns the full names of the topics, or an empty set if any of them is a pattern.
+fn full_topic_names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
+    let name = |topic: &TopicRef| (!topic.is_pattern()).then(|| topic.full_name(application_id));
+    topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
+}
+
+fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &StoreBuilder, id: &str) -> Store {
+    let (nodes, time) = (&data.nodes, data.analysis.time());
+    let upstream_nodes_via = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
+        operator_parts(nodes, index)
+            .flat_map(|part| reachable(part, step))
+            .collect()
+    };
+    let topics = |indices: &BTreeSet<usize>| topics_read(nodes, indices.iter().copied());
+    let in_task = upstream_nodes_via(&|n| nodes[n].parents.clone());
+    let (inputs, upstream) = (topics(&in_task), topics(&upstream_nodes_via(&|n| parents(nodes, n))));
+    let through_tables = upstream_nodes_via(&|n| match nodes[n].role {
+        Role::ToStream => Vec::new(),
+        _ => parents(nodes, n),
+    });
+    let is_parent = |other: &&StoreBuilder| {
+        other.settings.kind == Kind::Table
+            && store_owner(nodes, &other.spec.name).is_some_and(|n| n != index && through_tables.contains(&n))
+    };
+    let converted = through_tables
+        .difference(&in_task)
+        .filter(|n| nodes[**n].role == Role::ToTable);
+    let converted = topics(&converted.flat_map(|n| ancestors(nodes, *n)).collect());
+    let changelog = store.define().changelog.map(|topic| {
+        let policy = topic.config.iter().find(|(name, _)| name == "cleanup.policy");
+        Changelog {
+            topic: topic.full_name(id),
+            cleanup_policy: policy.map(|(_, value)| value.clone()).unwrap_or_default(),
+        }
+    });
+    Store {
+        settings: Some(store_settings(store)),
+        changelog,
+        on_disk: store.spec.is_on_disk(),
+        partitioner: if !inputs.iter().all(is_internal) {
+            Partitioner::Producers
+        } else if in_task.iter().any(|n| nodes[*n].role == Role::CustomPartitioner) {
+            Partitioner::Custom
+        } else {
+            Partitioner::Default
+        },
+        inputs: full_topic_names(&inputs, id),
+        task_inputs: full_topic_names(&part.sources, id),
+        sources: full_topic_names(upstream.iter().filter(|topic| !is_internal(topic)), id),
+        tables: (data.stores.iter().filter(is_parent))
+            .map(|table| table.spec.name.to_string())
+            .collect(),
+        converted_inputs: full_topic_names(&converted, id),
+        delays_other_tasks: delays_other_tasks(time, nodes, part, index),
+        delays_own_task: delays_own_task(time, nodes, index, store),
+        hold_ms: hold_ms(time, nodes, index, &in_task),
+    }
+}
+
+/// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input. Returns `None` if the
+/// node has no clock or reads no repartition topic. `in_task` lists the node's ancestors in its own task.
+fn hold_ms(time: &TimeFlow, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
+    let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
+    let holds = in_task.iter().filter(is_repartitioned).map(|n| time.lag_ms(*n));
+    holds.max().filter(|_| time.has_clock(index))
+}
+
+fn delays_own_task(time: &TimeFlow, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
+    let downstream_of = |n: usize| descendants(nodes, n).into_iter();
+    let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && time.windows(*n).contains(&index);
+    let holds = |n: &usize| nodes[*n].holds_results();
+    // In a stream join, one node writes the store, and the node that reads it delays the results. Check both nodes.
+    let own = store_users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
+    let delaying_nodes = downstream_of(index).filter(suppresses).chain(own.filter(holds));
+    delaying_nodes.flat_map(downstream_of).any(|n| time.has_clock(n))
+}
+
+fn delays_other_tasks(time: &TimeFlow, nodes: &[Node], subtopology: &Subtopology, index: usize) -> bool {
+    let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
+        .into_iter()
+        .partition(|n| subtopology.nodes.contains(n));
+    let holds = |n: usize| nodes[n].holds_results();
+    own.into_iter().chain(operator_parts(nodes, index)).any(holds) && others.into_iter().any(|n| time.has_clock(n))
+}
+
+/// Adds the settings of the store to those of its operator.
+fn store_settings(store: &StoreBuilder) -> Settings {
+    let (store_type, retention_ms) = match store.spec.kind {
+        _ if store.assembler.is_some() => ("composite", None),
+        StoreKind::KeyValue { .. } | StoreKind::Lru { .. } => ("key-value", None),
+        StoreKind::Window {
+            retain_duplicates: true,
+            retention_ms,
+            ..
+        } => ("window with duplicates", Some(retention_ms)),
+        StoreKind::Window { retention_ms, .. } => ("window", Some(retention_ms)),
+        StoreKind::Session { retention_ms, .. } => ("session", Some(retention_ms)),
+        StoreKind::Versioned {
+            history_retention_ms, ..
+        } => ("versioned", Some(history_retention_ms)),
+        StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => ("buffer", None),
+    };
+    let mut settings = store.settings.clone().with(Setting::StoreType, store_type);
+    if let Some(ms) = retention_ms {
+        settings = settings.with_ms(Setting::Retention, ms);
+    }
+    match store.ttl {
+        Some(ttl) if ttl.by_wall_clock => settings.with(Setting::Ttl, format_args!("{} ms by the wall clock", ttl.ms)),
+        Some(ttl) => settings.with_ms(Setting::Ttl, ttl.ms),
+        None => settings,
+    }
+}
