@@ -112,8 +112,13 @@ impl PlacementScan {
         self.last_flags.is_none() && self.findings().next().is_some()
     }
 
+    /// Returns whether the key of the last row has another encoding than the serde writes.
+    pub fn is_outdated(&self) -> bool {
+        self.last_flags.is_some_and(|(_, is_outdated)| is_outdated)
+    }
+
     /// Returns whether the last records of a changelog suggest that the key encoding has changed since they were written.
     pub fn suggests_change(&self) -> bool {
-        self.last_flags.is_some_and(|(_, is_outdated)| is_outdated) || self.findings().any(|f| f == Finding::Misplaced)
+        self.is_outdated() || self.findings().any(|f| f == Finding::Misplaced)
     }
 }

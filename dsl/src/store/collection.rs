@@ -21,6 +21,7 @@ use crate::{
     topology::{
         Assemble, AssembleError, Builder, StoreBuilder,
         growth::{Destination, by_key},
+        keys::EmbeddedKey,
     },
 };
 
@@ -57,6 +58,7 @@ impl Collection {
             element,
             field,
         });
+        store.embedded_keys.push(EmbeddedKey::new(&codec, key_of));
         // When the partition count grows, each row moves to the new partition of its record key.
         store.mover = Some(Arc::new(move |router, _| {
             let codec = codec.clone();

@@ -60,6 +60,26 @@ pub(crate) struct KeyFormat {
     pub(crate) value: Option<AnySerde>,
 }
 
+/// A key of the user's type that is a part of row keys.
+#[derive(Clone)]
+pub struct EmbeddedKey {
+    pub(super) codec: Arc<dyn KeyCodec>,
+    extract: fn(&[u8]) -> Option<Vec<u8>>,
+}
+
+impl EmbeddedKey {
+    pub(crate) fn new<K: 'static>(serde: &SharedSerde<K>, extract: fn(&[u8]) -> Option<Vec<u8>>) -> Self {
+        let codec = Arc::new(serde.clone());
+        Self { codec, extract }
+    }
+
+    /// Returns whether the serde still writes the key as the row has it, or `None` for a row without such a key.
+    pub fn is_current(&self, row_key: &[u8]) -> Option<Result<bool, SerdeError>> {
+        let key = (self.extract)(row_key)?;
+        Some(self.codec.canonical(&key).map(|current| current == key))
+    }
+}
+
 impl KeyFormat {
     pub(crate) fn of<K: 'static, V: 'static>(key: &SharedSerde<K>, value: &SharedSerde<V>, content: Content) -> Self {
         Self {

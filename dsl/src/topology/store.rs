@@ -41,6 +41,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) text: Option<Arc<dyn RowText>>,
     /// The key format, for migrations. `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
+    /// The keys within the row keys of an operator whose rows cannot be migrated.
+    pub(crate) embedded_keys: Vec<super::keys::EmbeddedKey>,
     /// Finds the new partition of each row when the partition count grows. `None` if hashing the key is enough.
     pub(crate) mover: Option<super::growth::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
@@ -69,6 +71,7 @@ impl StoreBuilder {
             serdes: None,
             text: None,
             keys: None,
+            embedded_keys: Vec::new(),
             mover: None,
             ttl: None,
             lead_ms: None,

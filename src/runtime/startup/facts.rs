@@ -29,6 +29,7 @@ pub(super) enum Unknown {
     Count(Counted),
     Placement,
     KeySamples,
+    Unconvertible,
     Histories,
 }
 
@@ -78,6 +79,8 @@ pub(super) struct MisplacedRows {
 #[derive(Default)]
 pub(super) struct KeySamples {
     pub(super) outdated: BTreeSet<String>,
+    /// Those whose keys also hash to other partitions now.
+    pub(super) misplaced: BTreeSet<String>,
     pub(super) unreadable: BTreeSet<String>,
 }
 
@@ -102,6 +105,8 @@ pub(super) struct Facts {
     pub(super) counted: BTreeMap<Counted, usize>,
     pub(super) placement: Option<Placement>,
     pub(super) key_samples: Option<KeySamples>,
+    /// The stores with outdated keys that no task can convert.
+    pub(super) unconvertible: Option<BTreeSet<String>>,
     pub(super) histories: Option<UnloadedHistories>,
 }
 

@@ -26,9 +26,12 @@ use crate::{
         time::{Clock, HasTime, TimedOperator},
     },
     serde::{SharedSerde, write_key},
-    store::{StoreSerdes, composite::operator_store},
+    store::{
+        StoreSerdes,
+        composite::{key_of, operator_store},
+    },
     table::getter,
-    topology::StoreBuilder,
+    topology::{StoreBuilder, keys::EmbeddedKey},
 };
 
 type Output<V, W> = Box<dyn Fn(&V, &Features) -> W + Send + Sync>;
@@ -68,6 +71,7 @@ impl<V: 'static> Rolling<V> {
             value: serde.clone(),
         });
         store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));
+        store.embedded_keys.push(EmbeddedKey::new(&key, key_of));
         store.mover = Some(super::growth::mover(Arc::new(key.clone())));
         let timing = Timing {
             store: plan.name.clone(),

@@ -15,11 +15,12 @@ use super::{Numeric, repartition::keyed_input};
 use crate::{
     options::Materialized,
     serde::{DefaultSerde, SharedSerde, framing::PairsSerde},
-    store::composite::operator_store,
+    store::composite::{key_of, operator_store},
     stream::KStream,
     table::{KTable, view::StoredView},
     topology::{
         GraphNode, TopologyWriter,
+        keys::EmbeddedKey,
         manifest::{Kind, Setting, Settings},
     },
 };
@@ -107,10 +108,17 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     fn local_lists<G: 'static>(&self, name: &Arc<str>, ranking: Ranking<K, V, G>) -> KStream<G, Vec<u8>> {
         let (topic, key) = (name, Some(ranking.group.clone()));
         let mover = growth::mover(&ranking, false);
+        let keys = [
+            EmbeddedKey::new(&ranking.key, |row| {
+                row.strip_prefix(&[index::GROUP_RANK]).map(Vec::from)
+            }),
+            EmbeddedKey::new(&ranking.group, key_of),
+        ];
         let factory = local::operator(ranking);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, factory.clone());
             let mut store = operator_store(name.clone(), Settings::of(Kind::Ranking)).repeating_output();
+            store.embedded_keys = keys.to_vec();
             store.mover = Some(mover.clone());
             writer.add_store(store, std::slice::from_ref(name));
         };

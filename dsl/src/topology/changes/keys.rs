@@ -7,7 +7,7 @@ use crate::serde::SerdeError;
 use crate::topology::{
     KeyRoute, Subtopology, TopicRef, Topology,
     analysis::routes::source_routes,
-    keys::{Content, KeyCodec, Merge},
+    keys::{Content, EmbeddedKey, KeyCodec, Merge},
     node::{Node, depth_first_upstream, store_owner, store_users},
 };
 
@@ -80,6 +80,18 @@ pub fn store_keys(topology: &Topology, spec: &StoreSpec, application_id: &str) -
         codec: keys.codec.clone(),
         route,
     })
+}
+
+/// Returns the keys of a store that may have another encoding, although no task can convert them.
+pub fn unconvertible_keys(topology: &Topology, store: &str) -> Vec<EmbeddedKey> {
+    if store_users(&topology.inner.nodes, store).any(|node| topology.keeps_input_keys(node)) {
+        return Vec::new();
+    }
+    let keys = topology
+        .store_named(store)
+        .into_iter()
+        .flat_map(|store| &store.embedded_keys);
+    keys.filter(|key| !key.codec.is_unique()).cloned().collect()
 }
 
 /// Returns the node that writes a store and its ancestors, depth first. The order determines which route a key uses.

@@ -1,5 +1,6 @@
 //! Reads the [`Facts`] that a plan depends on. Nothing here writes to the cluster.
 
+mod encodings;
 mod input_partitioning;
 mod placement;
 pub(super) mod protocol;
@@ -89,6 +90,11 @@ impl<'a> Inspector<'a> {
 
     async fn read(&mut self, session: &mut Session<'_>, unknown: &Unknown) -> AttemptResult {
         let (id, facts) = (&session.config.application_id, &mut self.facts);
+        let topology = facts
+            .placement
+            .as_ref()
+            .map_or(self.topology, |found| &found.topology)
+            .clone();
         match unknown {
             Unknown::Manifest => facts.manifest = Some(session.manifest(id).await?),
             Unknown::Members => facts.members = Some(session.count_members(id)?),
@@ -116,9 +122,9 @@ impl<'a> Inspector<'a> {
                 }
                 facts.placement = Some(placement);
             }
-            Unknown::KeySamples => {
-                let topology = facts.placement.as_ref().map_or(self.topology, |found| &found.topology);
-                facts.key_samples = Some(survey::sample_keys(session, topology).await?);
+            Unknown::KeySamples => facts.key_samples = Some(encodings::sample_keys(session, &topology).await?),
+            Unknown::Unconvertible => {
+                facts.unconvertible = Some(encodings::find_unconvertible(session, &topology).await?)
             }
             Unknown::Histories => facts.histories = Some(self.warm_start.inspect(session).await?),
         }

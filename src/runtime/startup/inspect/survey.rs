@@ -30,7 +30,7 @@ use crate::{
     task::{has_checked_keys, order::is_marker, partition_of},
 };
 
-const SAMPLE_RECORDS: i64 = 64;
+pub(super) const SAMPLE_RECORDS: i64 = 64;
 const SOURCE_SAMPLE_RECORDS: i64 = 1_000;
 /// The maximum number of concurrent full scans, which bounds their memory.
 const MAX_CONCURRENT_SCANS: usize = 16;
@@ -185,7 +185,11 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     fn count(&self, topic: &str) -> i32 {
-        count_in(&self.bounds, topic).max(1)
+        match count_in(&self.bounds, topic) {
+            // A new topic gets the count of the changelogs.
+            0 => self.bounds.keys().map(|p| p.partition + 1).max().unwrap_or(1),
+            count => count,
+        }
     }
 
     fn is_checked(&self, partition: i32) -> bool {
@@ -314,31 +318,6 @@ pub(super) fn routed_stores(
         }
     }
     (stores, unlogged)
-}
-
-/// Compares the last keys in each changelog with what their serde writes now.
-pub(super) async fn sample_keys(session: &mut Session<'_>, topology: &Topology) -> AttemptResult<KeySamples> {
-    let (id, mut samples) = (&session.config.application_id, KeySamples::default());
-    for store in topology.all_stores() {
-        let Some((keys, changelog)) = keyed_stores(topology, id, [&store.spec])
-            .pop()
-            .zip(store.changelog.as_ref())
-        else {
-            continue;
-        };
-        let ranges = tails(
-            session.bounds(&[changelog.full_name(id)], Isolation::ReadCommitted)?,
-            SAMPLE_RECORDS,
-        );
-        // With one partition, no row is misplaced.
-        let (mut scan, name) = (PlacementScan::new(keys, 0, 1), || store.spec.name.to_string());
-        session
-            .read(&ranges, Isolation::ReadCommitted, |_, record| scan.add(record))
-            .await?;
-        samples.outdated.extend(scan.suggests_change().then(name));
-        samples.unreadable.extend(scan.is_unreadable().then(name));
-    }
-    Ok(samples)
 }
 
 /// Returns the bytes by which `key` is partitioned now, or `None` if it has another type or cannot be deserialized.

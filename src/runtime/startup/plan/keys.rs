@@ -6,6 +6,7 @@
 
 use super::{Action, Context, Plan, changed, review::Review};
 use crate::{
+    config::TopologyChanges,
     dsl::topology::changes,
     error::{Error, ErrorKind},
     runtime::{
@@ -23,6 +24,28 @@ pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
         plan.migrations
             .push((store.clone(), "its keys are converted to the new encoding"));
     }
+    // A move is requested in the offsets of the repartition topics, so those must exist.
+    for (name, store) in review
+        .new
+        .stores
+        .iter()
+        .filter(|(name, _)| samples.misplaced.contains(*name))
+    {
+        if let Some(topic) = store
+            .task_inputs
+            .iter()
+            .find(|topic| !review.cx.facts.counts.contains_key(*topic))
+        {
+            let error = changed(format!(
+                "the key encoding of store {name} has changed, so rows must move between partitions, and the topic {topic} is new"
+            ));
+            plan.rejections.push(
+                error
+                    .store(&**name)
+                    .advised("deploy the new key encoding alone, in a topology without ordering"),
+            );
+        }
+    }
     for store in samples.unreadable.iter().filter(|_| !review.accepts_all()) {
         if !plan.rejects(store) {
             let error = changed(format!(
@@ -36,8 +59,8 @@ pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
     Ok(())
 }
 
-/// Rejects misplaced rows that cannot move, and a survey that could not be completed.
-pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut Plan) {
+/// Rejects rows that cannot move or be converted, and a survey that could not be completed.
+pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut Plan) -> Known {
     let (topology, id) = (&placement.topology, &cx.config.application_id);
     for rows in &placement.misplaced {
         for topic in &rows.changed {
@@ -53,6 +76,19 @@ pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut
             }
         }
     }
+    for store in cx.facts.unconvertible.as_ref().ok_or(Unknown::Unconvertible)? {
+        let message = format!(
+            "the key encoding of store {store} has changed, and its rows cannot be converted, so no record would find them"
+        );
+        match cx.config.topology_changes {
+            TopologyChanges::Always => plan.warnings.push(message),
+            _ => plan.rejections.push(
+                changed(message)
+                    .store(&**store)
+                    .advised("return to the previous key encoding, or rebuild the state; see docs/keys.md"),
+            ),
+        }
+    }
     plan.rejections.extend(placement.conflicts.iter().cloned());
     if let Some(cause) = &placement.failure {
         let message = format!("the partitions of stored keys cannot be checked: {}", cause.message());
@@ -66,6 +102,7 @@ pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut
                 .push(format!("{message}; each task checks its own before it takes input")),
         }
     }
+    Ok(())
 }
 
 pub(super) fn request_move(cx: Context<'_>, placement: &Placement, corrections: &Offsets, plan: &mut Plan) -> Known {

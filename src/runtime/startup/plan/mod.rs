@@ -99,7 +99,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         keys::request_move(cx, placement, &corrections, &mut plan)?;
         backfills::check(&review, placement, &corrections, &mut plan)?;
     }
-    keys::check_placement(cx, placement, &mut plan);
+    keys::check_placement(cx, placement, &mut plan)?;
     plan.actions
         .push(Action::RequestOutputTopics(output_topics(cx.topology)));
     for (topic, verdict) in cx.facts.histories.as_ref().ok_or(Unknown::Histories)? {
