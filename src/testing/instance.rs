@@ -212,27 +212,11 @@ impl Instance {
         if !plan.faults.losses && !is_fenced {
             lock(&self.world).lose_writes(self.index);
         }
-        let cluster: Arc<dyn Cluster> = Arc::new(self.cluster.clone());
-        let (calls, executor) = super::calls::executor(self.index, &self.world, plan, now_us);
-        let adapters = self
-            .external
-            .as_ref()
-            .map(|external| external.adapters(&calls, &self.world));
-        let startup = Startup {
-            config: (**config).clone(),
+        let version = Version {
             topology: self.topology.clone(),
-            engine: StateEngine::on_memory_disk(&self.disk),
-            warm_start: super::history::warm_start(plan, &self.topology, &cluster, &self.world)?,
-            connectors: ConnectorSetup::new(adapters.unwrap_or_default(), &self.topology, config, &calls)?,
-            executor: calls,
-            clock: Arc::new(SlowFunctions {
-                instance: self.index,
-                world: self.world.clone(),
-                started_us: now_us,
-            }),
-            on_error: plan.on_error.clone(),
-            cluster,
+            config: config.clone(),
         };
+        let (startup, executor) = self.startup(&version, Arc::new(self.cluster.clone()), now_us, plan)?;
         let mut admin = self.cluster.admin(&client_id(config))?;
         let now = Rc::new(Cell::new(local_time(now_us, now_us, self.skew_ms)));
         self.lifecycle = Lifecycle::Starting(Box::new(Starting {
@@ -246,6 +230,37 @@ impl Instance {
             started_us: now_us,
         }));
         Ok(())
+    }
+
+    /// Returns the start-up of a version, and the actor that runs its async calls.
+    pub(super) fn startup(
+        &self,
+        version: &Version,
+        cluster: Arc<dyn Cluster>,
+        now_us: u64,
+        plan: &Plan,
+    ) -> Result<(Startup, Actor)> {
+        let (calls, executor) = super::calls::executor(self.index, &self.world, plan, now_us);
+        let adapters = self
+            .external
+            .as_ref()
+            .map(|external| external.adapters(&calls, &self.world));
+        let startup = Startup {
+            config: (*version.config).clone(),
+            topology: version.topology.clone(),
+            engine: StateEngine::on_memory_disk(&self.disk),
+            warm_start: super::history::warm_start(plan, &version.topology, &cluster, &self.world)?,
+            connectors: ConnectorSetup::new(adapters.unwrap_or_default(), &version.topology, &version.config, &calls)?,
+            executor: calls,
+            clock: Arc::new(SlowFunctions {
+                instance: self.index,
+                world: self.world.clone(),
+                started_us: now_us,
+            }),
+            on_error: plan.on_error.clone(),
+            cluster,
+        };
+        Ok((startup, executor))
     }
 
     fn check(&mut self, now_us: u64) -> Result<()> {

@@ -102,7 +102,7 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
 
 /// Commits any number of offsets, which brokers reject while the group has members. After a failure, some may be
 /// committed.
-pub(super) fn commit<'a>(
+fn commit<'a>(
     session: &mut Session<'_>,
     group: &str,
     offsets: impl IntoIterator<Item = &'a OffsetToCommit>,

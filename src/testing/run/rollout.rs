@@ -1,12 +1,14 @@
 //! Replaces the running version of a simulated application, as an operator would.
 
-use std::time::Duration;
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
-use super::{MS, SECOND, STOP_TIMEOUT_US, Simulation, StepResult};
+use super::{MS, SECOND, STOP_TIMEOUT_US, Simulation, StepResult, micros};
 use crate::{
     cluster::Cluster,
+    runtime::startup::{DeploymentPlan, steps::Steps},
+    state::StateEngine,
     testing::{
-        instance::Instance,
+        instance::{Instance, local_time},
         simulator::{Rollout, RolloutKind, Version},
         world::lock,
     },
@@ -68,6 +70,7 @@ impl Simulation<'_> {
 
     /// Restarts the instances one by one with the new version. Returns `false` if the versions cannot run together.
     fn rolling_restart(&mut self, version: &Version) -> StepResult<bool> {
+        let predicted = self.without_input(|sim| sim.dry_run(version))?;
         for index in 0..self.instances.len() {
             let is_running = self.without_input(|sim| {
                 sim.stop(index..index + 1)?;
@@ -79,6 +82,12 @@ impl Simulation<'_> {
             if !is_running || self.is_rejected() {
                 return Ok(false);
             }
+        }
+        // With one instance, or while the others are down, a rolling restart stops all.
+        if !predicted.rejections().is_empty() && !predicted.requires_stop() {
+            return Err(format!(
+                "a rolling restart succeeded, but the dry run said: {predicted}"
+            ));
         }
         lock(&self.world).count_event("rolling restart");
         self.adopt_version(version).map(|()| true)
@@ -92,10 +101,20 @@ impl Simulation<'_> {
         self.mixes_versions = false;
         self.delete_topics(&rollout.deleted).map_err(|e| e.to_string())?;
         let (previous, before) = (self.plan.version(), self.checker.describe_offsets()?);
+        let predicted = self.dry_run(version)?;
+        if let Some(write) = self.checker.describe_offsets()?.symmetric_difference(&before).next() {
+            return Err(format!("a dry run changed {write}"));
+        }
         self.rejections = Some(Vec::new());
         self.start_all(version)?;
         self.wait_until_started()?;
-        let Some(error) = self.rejections.iter().flatten().next().cloned() else {
+        let rejection = self.rejections.iter().flatten().next().cloned();
+        if rejection.is_none() != predicted.rejections().is_empty() {
+            return Err(format!(
+                "the rejection is {rejection:?}, but the dry run said: {predicted}"
+            ));
+        }
+        let Some(error) = rejection else {
             return Ok(true);
         };
         if rollout.expects_acceptance {
@@ -106,6 +125,26 @@ impl Simulation<'_> {
             return Err(format!("a deployment changed {write} before it was rejected: {error}"));
         }
         self.start_all(&previous).map(|()| false)
+    }
+
+    /// Plans a version from a host without faults and state, while the simulation continues.
+    fn dry_run(&mut self, version: &Version) -> StepResult<DeploymentPlan> {
+        let (began, world) = (self.now(), self.world.clone());
+        let now = move || local_time(lock(&world).now_us, began, 0);
+        let startup = self.instances[0].startup(version, Arc::new(self.cluster.clone()), began, &self.plan);
+        let (mut startup, mut executor) = startup.map_err(|e| e.to_string())?;
+        startup.engine = StateEngine::in_memory();
+        // Injected faults can keep a transaction open for longer than the default.
+        startup.config.startup_timeout *= 10;
+        let mut admin = self.cluster.admin("dry-run").map_err(|e| e.to_string())?;
+        let mut steps = Steps::new(now.clone(), async |timer| startup.dry_run(timer, admin.as_mut()).await);
+        loop {
+            executor.step(now(), began);
+            match steps.step().map_err(|error| format!("the dry run failed: {error}"))? {
+                ControlFlow::Continue(pause) => self.advance(self.now() + micros(pause), |_| Ok(false))?,
+                ControlFlow::Break(plan) => return Ok(plan),
+            };
+        }
     }
 
     fn delete_topics(&self, topics: &[String]) -> crate::cluster::Result<()> {

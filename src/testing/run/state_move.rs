@@ -5,7 +5,6 @@
 use std::{
     cell::Cell,
     ops::ControlFlow,
-    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     rc::Rc,
     sync::{
         Arc,
@@ -23,7 +22,7 @@ use crate::{
             transport::{Connection, Delivery, Message, Network},
         },
     },
-    runtime::startup::{growth, state_move::Reader, steps::Steps},
+    runtime::startup::{growth, session::Session, steps::Steps},
     testing::{
         checks::error_text,
         instance::{Instance, local_time},
@@ -36,7 +35,7 @@ const MAX_KILLS: u64 = 5;
 /// If the old application has not caught up after this time, the faults are ended.
 const CATCH_UP_US: u64 = 5 * SECOND;
 
-/// A network that simulates a kill: after a number of steps, it unwinds the stack of the sender as a panic would. A
+/// A network that simulates a kill: after a number of steps, it delivers nothing more. A
 /// request and its response are one step each.
 struct Kill {
     steps: AtomicI64,
@@ -45,10 +44,8 @@ struct Kill {
 }
 
 impl Kill {
-    fn step(&self) {
-        if self.steps.fetch_sub(1, Relaxed) == 0 {
-            resume_unwind(Box::new(()));
-        }
+    fn survives_step(&self) -> bool {
+        self.steps.fetch_sub(1, Relaxed) > 0
     }
 
     fn has_happened(&self) -> bool {
@@ -58,18 +55,18 @@ impl Kill {
 
 impl Network for Kill {
     fn send(&self, _: Connection, mut message: Box<dyn Message>) {
-        if !self.has_happened() {
-            self.step();
+        if self.survives_step() {
             message.arrive().ok();
-            self.step();
+        }
+        if self.survives_step() {
             message.answer();
         }
     }
     fn fate(&self, _: RequestKind) -> Delivery {
-        if self.counts_reads {
-            self.step();
+        match self.has_happened() || (self.counts_reads && !self.survives_step()) {
+            true => Delivery::RequestLost,
+            false => Delivery::Answered,
         }
-        Delivery::Answered
     }
     fn clients_ask_again(&self, _: RequestKind) -> bool {
         false
@@ -159,26 +156,23 @@ impl Simulation<'_> {
         let mut steps = Steps::new(
             move || clock.get(),
             async |timer| {
-                let reader = Reader::new(timer, &cluster, admin.as_mut(), &version.config);
-                growth::run(reader, &version.topology, false).await
+                let session = Session::new(timer, &cluster, admin.as_mut(), &version.config)?;
+                growth::run(session, &version.topology, false, false).await
             },
         );
-        let run = || -> crate::Result<()> {
-            while let ControlFlow::Continue(pause) = steps.step()? {
-                now.update(|now| Now {
-                    elapsed: now.elapsed + pause,
-                    ..now
-                });
-            }
-            Ok(())
-        };
-        match catch_unwind(AssertUnwindSafe(run)) {
-            Ok(moved) => moved.map(|()| true).map_err(|error| error.to_string()),
-            Err(_) if kill.has_happened() => {
+        loop {
+            let step = steps.step();
+            if kill.has_happened() {
                 lock(&self.world).record_fault(None, "move killed");
-                Ok(false)
+                return Ok(false);
             }
-            Err(panic) => resume_unwind(panic),
+            let ControlFlow::Continue(pause) = step.map_err(|error| error.to_string())? else {
+                return Ok(true);
+            };
+            now.update(|now| Now {
+                elapsed: now.elapsed + pause,
+                ..now
+            });
         }
     }
 }
