@@ -6,7 +6,7 @@ use super::sources::has_word;
 
 /// Each entry is a source directory and its modules, from the highest layer to the lowest. A module may use only the
 /// modules that are listed after it.
-const LAYER_ORDERS: [(&str, &str); 4] = [
+const LAYER_ORDERS: [(&str, &str); 6] = [
     (
         "core/src/",
         "restore commit task membership assignor error clock mutants",
@@ -22,6 +22,14 @@ const LAYER_ORDERS: [(&str, &str); 4] = [
     (
         "src/",
         "manual testing http streams handle queries client replay runtime metrics hosting connect config application_scope clock cluster",
+    ),
+    (
+        "src/runtime/",
+        "startup instance stream control connect restore shared io",
+    ),
+    (
+        "src/runtime/startup/",
+        "tests apply plan inspect growth history facts session steps state_dir",
     ),
 ];
 /// Exceptions for re-exports that keep an old public path after the item has moved to a higher layer. Each entry is
@@ -44,7 +52,11 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
 fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Finding> {
     let path = file.path.as_str();
     let layer_of = |module: &str| order.split(' ').position(|known| known == module);
-    let Some(module) = path.strip_prefix(root).map(word).filter(|module| *module != "lib") else {
+    let Some(module) = path
+        .strip_prefix(root)
+        .map(word)
+        .filter(|module| !["lib", "mod"].contains(module))
+    else {
         return Vec::new();
     };
     let Some(layer) = layer_of(module) else {
@@ -62,7 +74,12 @@ fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Findin
         (layer_of(used)? < layer && !ALLOWED_RE_EXPORTS.contains(&(path, used)))
             .then(|| format!("{path}:{line}: `{module}` must not use `{used}`, which is above it"))
     };
-    used_modules(&code).into_iter().filter_map(violation).collect()
+    // A path reaches the root by its name, or through one `super` for each module in between.
+    let name = root.rsplit('/').nth(1).filter(|name| *name != "src").unwrap_or("crate");
+    let depth = path.trim_end_matches("/mod.rs").matches('/').count() + 1 - root.matches('/').count();
+    let prefixes = [format!("{name}::"), "super::".repeat(depth)];
+    let used = prefixes.iter().flat_map(|prefix| used_modules(&code, prefix));
+    used.filter_map(violation).collect()
 }
 
 /// Returns the module from which the crate root re-exports a name.
@@ -74,12 +91,11 @@ fn exporter<'a>(exports: &'a str, name: &str) -> Option<&'a str> {
     statements.find(|statement| has_word(statement, name)).map(word)
 }
 
-/// Returns the modules that follow `crate::`, alone or in braces, with their positions.
-fn used_modules(code: &str) -> Vec<(usize, &str)> {
-    const PATH: &str = "crate::";
+/// Returns the modules that follow `prefix`, alone or in braces, with their positions.
+fn used_modules<'a>(code: &'a str, prefix: &str) -> Vec<(usize, &'a str)> {
     let mut used = Vec::new();
-    for (found, _) in code.match_indices(PATH) {
-        let start = found + PATH.len();
+    for (found, _) in code.match_indices(prefix) {
+        let start = found + prefix.len();
         let rest = code.get(start..).unwrap_or_default();
         if !rest.starts_with('{') {
             used.push((start, word(rest)));
@@ -146,7 +162,25 @@ mod tests {
     fn a_re_export_counts_as_its_module() {
         assert_eq!(findings("state/src/rows/a.rs", "use crate::TaskState;").len(), 1);
         assert_eq!(findings("state/src/task/a.rs", "use crate::TaskState;").len(), 0);
-        assert_eq!(findings("src/runtime/a.rs", "use crate::queries::Local;").len(), 1);
+        assert_eq!(findings("src/runtime/io/a.rs", "use crate::queries::Local;").len(), 1);
+    }
+
+    #[test]
+    fn the_folders_of_the_runtime_depend_one_way() {
+        for (path, text, count) in [
+            (
+                "io/scan.rs",
+                "use crate::{restore::Mover, runtime::{Next, shared::link}};",
+                1,
+            ),
+            ("io/scan.rs", "use super::super::stream::StreamThread;", 1),
+            ("io/mod.rs", "use super::{control::Control, startup};", 2),
+            ("io/scan.rs", "use super::stream; use crate::connect::Sink;", 0),
+            ("stream/mod.rs", "use super::io::scan;", 0),
+            ("startup/inspect/mod.rs", "use super::apply;", 1),
+        ] {
+            assert_eq!(findings(&format!("src/runtime/{path}"), text).len(), count, "{text}");
+        }
     }
 
     #[test]
