@@ -212,3 +212,39 @@ async fn ordered_rows_that_an_earlier_release_left_misplaced_do_not_prevent_a_st
         [2; 20]
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_key_field_behind_a_new_topic_is_rejected_before_any_write() {
+    let ordered = Shape {
+        ordered: true,
+        ..Shape::default()
+    };
+    assert_outcome(old(Shape::default()), new(ordered), Some("is new")).await;
+    assert_outcome(old(ordered), new(Shape::default()), Some("is new")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolling_features_alone_reject_a_new_key_field() {
+    fn rolling<K>(key: fn(String) -> K) -> Topology
+    where
+        K: Clone + Serialize + serde::de::DeserializeOwned + Send + Sync + 'static,
+    {
+        let (builder, mut features) = (StreamsBuilder::new(), Rolling::<String>::named("recent"));
+        let [count] = features.count("count", [hours(5)]);
+        builder
+            .stream::<String, String>("in")
+            .group_by_with(
+                move |_, id| key(id.clone()),
+                Grouped::named("by-merchant").key_serde(json()),
+            )
+            .rolling(features, move |_, values| values[count])
+            .select_key(|key, _| serde_json::to_value(key).unwrap()["id"].to_string())
+            .to("out");
+        builder.build().unwrap()
+    }
+    let (old, new) = (
+        rolling(|id| OldMerchant { id }),
+        rolling(|id| Merchant { id, region: None }),
+    );
+    assert_outcome(old, new, Some("cannot be converted")).await;
+}

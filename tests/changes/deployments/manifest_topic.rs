@@ -242,3 +242,49 @@ async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest(
     let app = start(windowed("clicks", 1, t)).await.unwrap();
     app.until_running(env.time_left()).await.unwrap();
 }
+
+/// A classic group gives this version a task before it writes its manifest. Another version writes one just before.
+#[tokio::test]
+async fn a_version_whose_late_manifest_comes_second_processes_nothing() {
+    let (env, t) = run_first_version(GroupProtocol::Classic).await;
+    let (other, direct) = (
+        manifests(&env)[0].1.replace(r#""generation":1"#, r#""generation":2"#),
+        env.cluster.clone(),
+    );
+    let overtake = move |client| {
+        if client == Client::Producer {
+            direct
+                .write(MANIFEST, StringSerde, StringSerde, [("2", &*other)])
+                .unwrap();
+        }
+        Ok(())
+    };
+    env.write("in", [("bob", 1, t)]);
+    let copy = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    let cluster = HookedCluster(env.cluster.clone(), Arc::new(overtake));
+    let error = match env.app().start_on(cluster, copy).await {
+        Ok(app) => crate::support::error_of(&app).await,
+        Err(error) => error,
+    };
+    assert!(error.message().contains("recorded its manifest first"), "{error}");
+    assert_eq!(env.values("out", "bob"), [0; 0]);
+}
+
+#[tokio::test]
+async fn a_broker_that_goes_away_during_inspection_is_named_and_nothing_is_written() {
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    let fail = |_| Err(ClusterError::new(ErrorClass::Retry, 8, "BROKER_NOT_AVAILABLE"));
+    let (cluster, before) = (
+        HookedCluster(env.cluster.clone(), Arc::new(fail)),
+        env.cluster_snapshot(),
+    );
+    let (app, version) = (|| env.app().startup_timeout(millis(300)), || windowed("clicks", 2, t));
+    for error in [
+        app().dry_run_on(cluster.clone(), version()).await.unwrap_err(),
+        app().start_on(cluster, version()).await.unwrap_err(),
+    ] {
+        assert!(error.message().contains("BROKER_NOT_AVAILABLE"), "{error}");
+    }
+    assert_eq!(env.cluster_snapshot(), before);
+    assert_count_continues(&env, GroupProtocol::Streams, t).await;
+}

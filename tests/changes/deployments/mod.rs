@@ -1,5 +1,6 @@
 //! Deploys changed versions of an application: each change keeps the state, or is rejected with a remedy that works.
 
+mod dry_run;
 mod guarantees;
 mod key_fields;
 mod manifest_topic;

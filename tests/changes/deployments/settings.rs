@@ -205,6 +205,25 @@ async fn a_classic_group_extends_the_retention_of_a_changelog_but_does_not_short
 }
 
 #[tokio::test]
+async fn a_streams_group_shortens_the_retention_of_a_changelog_only_if_no_results_are_held() {
+    for (emit, expected_days) in [(EmitStrategy::OnWindowClose, 7), (EmitStrategy::OnWindowUpdate, 2)] {
+        let env = TestEnv::new(&["in", "out"], 1);
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        for grace in [days(5), days(0)] {
+            let version = topology(|builder| {
+                let clicks = builder.stream::<String, i64>("in").group_by_key();
+                let windows = clicks.windowed_by(TimeWindows::of(days(1)).grace(grace));
+                let _ = windows.emit_strategy(emit).count_with("clicks");
+            });
+            env.run_with_protocol(GroupProtocol::Streams, version).await;
+        }
+        let configs = env.cluster.topic_configs("shop-clicks-changelog").unwrap();
+        let retention = ("retention.ms".to_owned(), (expected_days * DAY).to_string());
+        assert!(configs.contains(&retention), "{configs:?}");
+    }
+}
+
+#[tokio::test]
 async fn another_ttl_and_another_time_limit_keep_the_state() {
     let version = |n| {
         topology(|builder| {
