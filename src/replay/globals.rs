@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 use super::{
     outbox::ReplayCollector,
     packed::RawRow,
-    resources::{Resources, state_failed},
+    resources::{Resources, graph_options, state_failed},
 };
 use crate::{
     cluster::{TaskId, TopicPartition},
-    dsl::engine::{SourceIndex, TaskGraph},
+    dsl::engine::{GraphPart, SourceIndex, TaskGraph},
     error::Result,
     runtime::stream::task_build_error,
     state::{GlobalReader, GlobalState, StoreSpec},
@@ -40,10 +40,9 @@ impl<'a> Globals<'a> {
         let id = TaskId::new(0, 0);
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, &[]));
         let environment = resources.environment((TASK.into(), -1), collector.clone(), state.state().clone(), wall_ms);
-        let graph = plan.topology.build_global(environment);
+        let options = graph_options(GraphPart::Global, resources.now_ms);
+        let graph = plan.topology.instantiate(environment, options);
         let graph = graph.map_err(|error| task_build_error(*error, TASK.into()))?;
-        graph.track_effects();
-        graph.start_replay(resources.now_ms);
         Ok(Some(Self {
             resources,
             graph,

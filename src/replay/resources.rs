@@ -8,10 +8,23 @@ use std::{
 
 use super::{outbox::ReplayCollector, plan::Plan, spool::Spool};
 use crate::{
-    dsl::engine::{Handlers, TaskEnvironment, TaskGraph, calls::CallRuntime},
+    dsl::engine::{GraphOptions, GraphPart, Handlers, TaskEnvironment, TaskGraph, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
     state::{StateEngine, StateError, TaskState},
 };
+
+/// Returns the options of a replay that started at the real time `now_ms`.
+pub(super) fn graph_options(part: GraphPart<'_>, now_ms: i64) -> GraphOptions<'_> {
+    GraphOptions {
+        part,
+        tracks_effects: !matches!(part, GraphPart::Source(_)),
+        keeps_decoded: false,
+        prevents_late_results: true,
+        complete_until: None,
+        call_clock_ms: None,
+        replay_start_ms: Some(now_ms),
+    }
+}
 
 /// The purposes among which the memory budget is divided.
 #[derive(Clone, Copy)]

@@ -12,14 +12,15 @@ use super::{
     Input, InputError, RowOrder,
     codec::{Codec, codecs, unknown_topic},
     packed::{CHUNK_BYTES, NewRow, RawRow},
+    resources::graph_options,
     sorter::Sorter,
     spool::Spool,
 };
 use crate::{
     dsl::{
         engine::{
-            Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, TaskEnvironment,
-            TaskGraph, TopicRef, Topology,
+            GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex,
+            TaskEnvironment, TaskGraph, TopicRef, Topology,
         },
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
@@ -207,9 +208,9 @@ impl Reader {
             handlers: settings.handlers.clone(),
             wall_clock_ms: settings.now_ms,
         };
-        let graph = source.topology.build_source(&source.declared, environment);
+        let options = graph_options(GraphPart::Source(&source.declared), settings.now_ms);
+        let graph = source.topology.instantiate(environment, options);
         let graph = graph.map_err(|e| Error::new(ErrorKind::Topology, e.message.clone()).caused_by(*e))?;
-        graph.start_replay(settings.now_ms);
         let stamps = |partition| (SourceStamps::new(settings.rank, partition, settings.now_ms), -1);
         Ok(Self {
             graph,
@@ -236,7 +237,7 @@ impl Reader {
         };
         let record = row.record();
         // For the timestamp extractor, the wall-clock time is the row's own timestamp.
-        self.graph.replay_at(row.timestamp);
+        self.graph.context().set_wall_clock(row.timestamp);
         let topic = Some(&*source.topic);
         let time = self
             .graph

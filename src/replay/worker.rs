@@ -5,11 +5,11 @@ use std::{rc::Rc, sync::Arc, thread, time::Duration};
 use super::{
     outbox::{Batch, ReplayCollector},
     plan::invalid,
-    resources::{MemoryShare, Resources, state_failed},
+    resources::{MemoryShare, Resources, graph_options, state_failed},
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
+    dsl::engine::{DroppedRecords, GraphPart, TaskGraph, calls::Notify},
     error::{Error, Result},
     runtime::{spill::Spill, stream::task_build_error},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
@@ -171,10 +171,9 @@ impl<'a> Worker<'a> {
         let sinks = part.map_or(&[][..], |part| &part.sinks);
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, sinks));
         let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
-        let graph = plan.topology.build_task(id.subtopology, environment);
+        let options = graph_options(GraphPart::Task(id.subtopology), resources.now_ms);
+        let graph = plan.topology.instantiate(environment, options);
         let graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
-        graph.track_effects();
-        graph.start_replay(resources.now_ms);
         self.connect_calls(&graph).map_err(|e| e.task(name.clone()))?;
         let inputs = plan.inputs_of(id);
         let topics = inputs.iter().map(|(topic, ..)| *topic).collect();

@@ -13,8 +13,8 @@ use std::{
 use crate::{
     cluster::{RecordBatch, TaskId, TopicPartition},
     dsl::engine::{
-        Collector, CollectorError, Handlers, HeaderSource, OutgoingRecord, ProcessError, ProcessErrorKind, RawHeaders,
-        RawRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, Topology,
+        Collector, CollectorError, GraphOptions, GraphPart, Handlers, HeaderSource, OutgoingRecord, ProcessError,
+        ProcessErrorKind, RawHeaders, RawRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, Topology,
     },
     error::{Error, ErrorKind, Result},
     state::{
@@ -49,7 +49,6 @@ impl Replay {
         let task: Arc<str> = task_name(self.task).into();
         let capture = Rc::new(ChangelogCapture::default());
         let graph = self.build(&task, &capture)?;
-        graph.restore_until(self.committed_time);
         for record in (0..records.len()).map(|index| records.get(index)) {
             capture.offset.set(record.offset);
             if record.offset < limit {
@@ -71,7 +70,7 @@ impl Replay {
 
     fn process(&mut self, graph: &TaskGraph, record: RawRecord<'_>) -> std::result::Result<(), Box<ProcessError>> {
         // The time of the original processing is lost; the record's own timestamp is the closest to it.
-        graph.replay_at(record.timestamp.max(0));
+        graph.context().set_wall_clock(record.timestamp.max(0));
         let extract = |partition_time| match graph.extract_timestamp(SOURCE, &record, partition_time) {
             // An invalid timestamp stops the application. The committed offset is past this record, so a user must have
             // skipped the record manually.
@@ -120,7 +119,9 @@ impl Replay {
             handlers: self.handlers.clone(),
             wall_clock_ms: 0,
         };
-        let graph = self.topology.build_source_table(&self.store_name, environment);
+        let (store, committed_time) = (&*self.store_name, self.committed_time);
+        let options = GraphOptions::standalone(GraphPart::SourceTable { store, committed_time });
+        let graph = self.topology.instantiate(environment, options);
         graph.map_err(|e| restore_error(ErrorKind::Topology).caused_by(*e))
     }
 }

@@ -19,7 +19,10 @@ use super::{
     queues::{PipedRecord, QueuedRecord, SourceQueue, wait_order_of},
 };
 use crate::{
-    engine::{Collector, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
+    engine::{
+        Collector, GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph,
+        heap::TimeHeap,
+    },
     topology::Topology,
     window::whole_millis,
 };
@@ -32,6 +35,17 @@ const RECORDS_PER_STATE_COMMIT: u32 = 1 << 16;
 const SKIPPED_TIMESTAMP: i64 = -1;
 
 const TASK_ID: &str = "0_0";
+
+/// Dead letters and held results appear as in Kafka Streams, and a test may read a store at any time.
+const GRAPH_OPTIONS: GraphOptions<'_> = GraphOptions {
+    part: GraphPart::All,
+    tracks_effects: false,
+    keeps_decoded: false,
+    prevents_late_results: false,
+    complete_until: None,
+    call_clock_ms: None,
+    replay_start_ms: None,
+};
 
 pub(super) struct Settings {
     pub(super) application_id: String,
@@ -111,7 +125,7 @@ impl Core {
             globals: None,
         };
         let state = TaskState::with(database, capture.clone(), options);
-        let graph = topology.build_all(TaskEnvironment {
+        let environment = TaskEnvironment {
             application_id: id.into(),
             task_id: TASK_ID.into(),
             partition: 0,
@@ -119,7 +133,8 @@ impl Core {
             state,
             handlers: settings.handlers,
             wall_clock_ms: settings.wall_clock_ms,
-        })?;
+        };
+        let graph = topology.instantiate(environment, GRAPH_OPTIONS)?;
         graph.set_emit_interval_ms(settings.emit_interval_ms);
         let topic_sources = Rc::new(TopicSources::new(graph.sources(), id)?);
         capture.connect(topic_sources.clone());

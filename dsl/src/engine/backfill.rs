@@ -157,8 +157,7 @@ impl TaskGraph {
         !self.backfill.jobs.borrow().is_empty()
     }
 
-    /// Continues the back-fill while `has_time` returns true. The graph must be from
-    /// `Topology::build_backfilling_task`.
+    /// Continues the back-fill while `has_time` returns true. The graph must be a `GraphPart::BackfillingTask`.
     pub fn backfill(&self, has_time: &mut dyn FnMut() -> bool) -> ProcessResult {
         let mut jobs = self.backfill.jobs.borrow_mut();
         while let Some(job) = jobs.front_mut() {

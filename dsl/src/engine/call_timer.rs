@@ -14,7 +14,7 @@ use super::{TaskContext, TaskGraph};
 
 #[derive(Default)]
 pub(super) struct CallTimer {
-    clock_ms: OnceCell<Arc<AtomicU64>>,
+    pub(super) clock_ms: OnceCell<Arc<AtomicU64>>,
     longest_ms: Cell<u64>,
     location: RefCell<Option<String>>,
 }
@@ -45,12 +45,6 @@ impl CallTimer {
 }
 
 impl TaskGraph {
-    /// Times the calls of user functions with a counter of milliseconds.
-    #[doc(hidden)]
-    pub fn time_calls(&self, clock_ms: &Arc<AtomicU64>) {
-        self.context.timer.clock_ms.get_or_init(|| clock_ms.clone());
-    }
-
     /// Returns the duration and location of the longest call of a user function, and resets both.
     #[doc(hidden)]
     pub fn take_longest_call(&self) -> Option<(Duration, String)> {

@@ -173,7 +173,9 @@ impl TaskContext {
     pub(super) fn end_global_update(&self) {
         self.is_global_update.set(false);
     }
-    pub(crate) fn set_wall_clock(&self, now_ms: i64) {
+    /// Sets the clock that operators see, without running punctuations.
+    #[doc(hidden)]
+    pub fn set_wall_clock(&self, now_ms: i64) {
         self.wall_clock_ms.set(now_ms);
         self.report_drops(self.real_time_ms());
     }

@@ -135,18 +135,6 @@ impl TaskGraph {
         let process = || entry.port.process(&self.context, record, timestamp, &headers);
         self.context.effects.track(self.context.collector(), process)
     }
-    /// Adds a header to each dead letter that says whether it can be replayed. The test driver does not call this, so
-    /// its dead letters have the same headers and the same position among the outputs as in Kafka Streams.
-    #[doc(hidden)]
-    pub fn track_effects(&self) {
-        self.context.effects.enabled.set(self.context.errors.has_dead_letters());
-    }
-    /// Lets aggregations keep their cached aggregates deserialized. The caller must then call `flush_caches` before it
-    /// reads a store, and must close the graph when it discards the uncommitted writes of the stores.
-    #[doc(hidden)]
-    pub fn keep_aggregates_decoded(&self) {
-        self.context.keeps_decoded.set(true);
-    }
     /// Sets the partition of subsequent records. Global stores need this, because one graph reads several partitions.
     pub fn set_partition(&self, partition: i32) {
         self.context.set_task_partition(partition);
@@ -214,6 +202,11 @@ impl TaskGraph {
     /// Returns records dropped so far, by reason.
     pub fn dropped_by_reason(&self) -> DroppedRecords {
         self.context.dropped()
+    }
+    #[doc(hidden)]
+    #[inline]
+    pub fn context(&self) -> &TaskContext {
+        &self.context
     }
     /// Returns the stores of the task.
     pub fn state(&self) -> &TaskState {

@@ -27,6 +27,7 @@ mod key_reuse;
 pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
+mod options;
 mod partitioning;
 pub(crate) mod poll;
 mod punctuation;
@@ -80,6 +81,7 @@ pub use self::{
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},
+    options::{GraphOptions, GraphPart},
     partitioning::{murmur2, partition_of_hash},
     poll::Holding,
     raw::Upcoming,

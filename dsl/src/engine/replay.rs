@@ -23,13 +23,6 @@ impl TaskContext {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Makes the wall clock follow the stamps. `now_ms` is the real time.
-    pub fn start_replay(&self, now_ms: i64) {
-        self.context.replay_start_ms.set(Some(now_ms));
-        // A replay processes its input in batches. With an emit interval, results would depend on where a batch ends.
-        self.context.time.emits_promptly.set(true);
-    }
-
     /// Advances the wall clock of a replay, without running punctuations.
     #[inline]
     pub fn follow_stamp(&self, time: i64) {

@@ -9,7 +9,7 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
     AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableReceiver,
-    TaskContext, TaskGraph, Upcoming, mutants::is_injected, schedule::Scheduled,
+    TaskContext, TaskGraph, Upcoming, schedule::Scheduled,
 };
 
 /// The time limit for emitting due results while one record is processed. The time hook emits the remaining results.
@@ -372,14 +372,11 @@ impl TaskGraph {
         Ok(needs_commit)
     }
 
-    /// Disables the emit interval if held results go to a repartition topic or to another timed operator. Otherwise
-    /// newer records would overtake the held results during the interval, and the held results would arrive late.
-    #[doc(hidden)]
-    pub fn emit_promptly_before_clocks(&self) {
-        let mut clocks = self.timed.iter().map(|node| node.operator.clock());
-        if clocks.any(|clock| clock.feeds_timed_operator.get()) && !is_injected("HeldResultsThrottled") {
-            self.context.time.emits_promptly.set(true);
-        }
+    /// Whether held results go to a repartition topic or to another timed operator.
+    pub(super) fn feeds_timed_operator(&self) -> bool {
+        self.timed
+            .iter()
+            .any(|node| node.operator.clock().feeds_timed_operator.get())
     }
 
     /// Returns the number of stages up to the last timed operator, and at least one.

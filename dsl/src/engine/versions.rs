@@ -15,7 +15,7 @@ use millstream_state::Headers;
 
 use super::{
     HandlerState, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, SourceWrapper, TaskContext,
-    TaskGraph, WrappedSource,
+    TaskGraph, WrappedSource, graph::SourceEntry,
 };
 
 /// The time up to which the versioned global tables of an instance have all versions.
@@ -50,6 +50,15 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
+    /// Makes the sources [defer](ProcessError::is_deferral) records later than `complete`, if versions are used.
+    pub(super) fn wait_for(&self, complete: &CompleteUntil, sources: &mut [SourceEntry]) {
+        if self.are_used.get() && self.complete.set(complete.clone()).is_ok() {
+            for entry in sources.iter_mut().filter(|entry| !entry.global) {
+                entry.port = Rc::new(WrappedSource(VersionWaitingSource(entry.port.clone())));
+            }
+        }
+    }
+
     /// Returns the time up to which all versions are present, or `None` if the task does not wait for versions.
     pub(crate) fn complete_until(&self) -> Option<i64> {
         self.complete.get().map(CompleteUntil::get)
@@ -62,17 +71,6 @@ impl Versions {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Makes `process` [defer](ProcessError::is_deferral) records later than `complete`, if the task joins a versioned
-    /// global table.
-    pub fn wait_for_versions(&mut self, complete: &CompleteUntil) {
-        let versions = &self.context.versions;
-        if versions.are_used.get() && versions.complete.set(complete.clone()).is_ok() {
-            for entry in self.entries.iter_mut().filter(|entry| !entry.global) {
-                entry.port = Rc::new(WrappedSource(VersionWaitingSource(entry.port.clone())));
-            }
-        }
-    }
-
     pub fn waits_for_versions(&self) -> bool {
         self.context.versions.complete.get().is_some()
     }

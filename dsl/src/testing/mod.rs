@@ -25,8 +25,8 @@ use millstream_state::{NoChangelog, StateEngine, TaskState};
 
 use crate::{
     engine::{
-        Collector, CollectorError, Handlers, OutgoingRecord, ProcessError, ProcessErrorKind, RawHeaders, RawRecord,
-        SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, TopicRef, Upcoming,
+        Collector, CollectorError, GraphOptions, GraphPart, Handlers, OutgoingRecord, ProcessError, ProcessErrorKind,
+        RawHeaders, RawRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, TopicRef, Upcoming,
     },
     serde::{DefaultSerde, read, write},
     topology::Topology,
@@ -133,7 +133,7 @@ impl Runner {
             handlers: Arc::new(handlers),
             wall_clock_ms: 0,
         };
-        let graph = topology.build_all(environment)?;
+        let graph = topology.instantiate(environment, GraphOptions::standalone(GraphPart::All))?;
         let full_name = |topic: &TopicRef| topic.full_name("app");
         *capture.sinks.borrow_mut() = graph.sinks().iter().map(full_name).collect();
         let sources = graph

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
-use super::{Subtopology, Topology, instantiate::assemble_task};
-use crate::engine::{NoOutput, ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
+use super::{Subtopology, Topology};
+use crate::engine::{GraphOptions, GraphPart, NoOutput, ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
 
 /// The committed state of a task, as read from the cluster.
 pub struct CommittedTask {
@@ -60,7 +60,7 @@ impl Topology {
             handlers: Arc::default(),
             wall_clock_ms: 0,
         };
-        // The processors are created, but never initialized.
-        assemble_task(self, subtopology.id, environment, false).ok()
+        let options = GraphOptions::standalone(GraphPart::DormantTask(subtopology.id));
+        self.instantiate(environment, options).ok()
     }
 }

@@ -1,11 +1,8 @@
 //! Lists a topology's source and sink topics with their serdes, for code that runs it without Kafka, such as a replay.
 use std::sync::Arc;
 
-use super::{TopicRef, Topology, instantiate::assemble, node::NodeKind};
-use crate::{
-    engine::{ProcessError, TaskEnvironment, TaskGraph},
-    serde::TopicSerdes,
-};
+use super::{TopicRef, Topology, node::NodeKind};
+use crate::serde::TopicSerdes;
 
 /// A topic or pattern that the topology reads. Not a stable interface.
 #[doc(hidden)]
@@ -49,19 +46,5 @@ impl Topology {
             _ => None,
         });
         sinks.collect()
-    }
-
-    /// Builds the source of a topic without any operator, to extract timestamps. It needs no stores.
-    pub fn build_source(&self, topic: &TopicRef, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        let nodes = &self.inner.nodes;
-        let source = nodes.iter().position(|node| node.source_topics().contains(topic));
-        assemble(
-            self,
-            source.as_slice(),
-            vec![topic.clone()],
-            Vec::new(),
-            environment,
-            false,
-        )
     }
 }

@@ -7,8 +7,8 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::Headers;
 
 use crate::engine::{
-    AnyPort, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, SinkIndex, SourcePort, TaskContext,
-    TaskEnvironment, TaskGraph, TopicRef,
+    AnyPort, GraphOptions, GraphPart, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, SinkIndex, SourcePort,
+    TaskContext, TaskEnvironment, TaskGraph, TopicRef,
     backfill::Backfill,
     factory::{Hooks, ReachableStore},
     graph::SourceEntry,
@@ -20,68 +20,69 @@ use super::{
     node::{Node, NodeKind, store_users},
 };
 
-pub(super) fn assemble_task(
-    topology: &Topology,
-    subtopology: u32,
-    mut environment: TaskEnvironment,
-    is_backfilling: bool,
-) -> Result<TaskGraph, Box<ProcessError>> {
-    let data = &topology.inner;
-    let Some(part) = data.subtopologies.iter().find(|s| s.id == subtopology) else {
-        let node: Arc<str> = "topology".into();
-        let message = format!("there is no sub-topology {subtopology}");
-        return Err(ProcessError::new(ProcessErrorKind::Other, &node, message));
-    };
-    if part.sinks.iter().any(|sink| topology.is_partitioned_by_input(sink)) {
-        Arc::make_mut(&mut environment.handlers).keep_source_bytes = true;
+impl Topology {
+    /// Creates the operators that `options` selects.
+    #[doc(hidden)]
+    pub fn instantiate(
+        &self,
+        mut environment: TaskEnvironment,
+        options: GraphOptions<'_>,
+    ) -> Result<TaskGraph, Box<ProcessError>> {
+        let selection = select(self, options.part)?;
+        if !matches!(options.part, GraphPart::All) && selection.2.iter().any(|sink| self.is_partitioned_by_input(sink))
+        {
+            Arc::make_mut(&mut environment.handlers).keep_source_bytes = true;
+        }
+        let is_backfilling = matches!(options.part, GraphPart::BackfillingTask(_));
+        let mut graph = assemble(self, selection, environment, is_backfilling)?;
+        options.start(&mut graph)?;
+        Ok(graph)
     }
-    assemble(
-        topology,
-        &part.nodes,
-        part.sources.clone(),
-        part.sinks.clone(),
-        environment,
-        is_backfilling,
-    )
 }
 
-pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-    let data = &topology.inner;
-    let parts = topology.subtopologies();
-    let mut sources: Vec<TopicRef> = parts.iter().flat_map(|part| part.sources.clone()).collect();
-    let sinks = parts.iter().flat_map(|part| part.sinks.clone()).collect();
-    sources.extend(global_sources(data));
-    let all: Vec<usize> = (0..data.nodes.len()).collect();
-    assemble(topology, &all, sources, sinks, environment, false).and_then(initialize)
+/// The node indices, the source topics and the sink topics of a graph.
+type Selection = (Vec<usize>, Vec<TopicRef>, Vec<TopicRef>);
+
+fn select(topology: &Topology, part: GraphPart<'_>) -> Result<Selection, Box<ProcessError>> {
+    let (nodes, parts) = (&topology.inner.nodes, topology.subtopologies());
+    let global_nodes = topology.inner.globals.iter().flat_map(|(_, nodes)| nodes).copied();
+    let global_sources = global_nodes.clone().flat_map(|index| nodes[index].source_topics());
+    let error = |node: &str, message: &str| ProcessError::new(ProcessErrorKind::Other, &node.into(), message);
+    Ok(match part {
+        GraphPart::Task(id) | GraphPart::BackfillingTask(id) | GraphPart::DormantTask(id) => {
+            let part = parts.iter().find(|part| part.id == id);
+            let part = part.ok_or_else(|| error("topology", &format!("there is no sub-topology {id}")))?;
+            (part.nodes.clone(), part.sources.clone(), part.sinks.clone())
+        }
+        GraphPart::Global => (global_nodes.collect(), global_sources.collect(), Vec::new()),
+        GraphPart::All => {
+            let sources = parts.iter().flat_map(|part| part.sources.clone()).chain(global_sources);
+            let sinks = parts.iter().flat_map(|part| part.sinks.clone());
+            ((0..nodes.len()).collect(), sources.collect(), sinks.collect())
+        }
+        GraphPart::SourceTable { store, .. } => {
+            let source = topology.store_named(store).and_then(|s| s.table_source.as_ref());
+            let source = source.ok_or_else(|| error(store, "the store is not filled from a source topic"))?;
+            let index = |name: &Arc<str>| nodes.iter().position(|node| node.name == *name);
+            let members = source.nodes.iter().filter_map(index).collect();
+            (members, vec![TopicRef::External(source.topic.clone())], Vec::new())
+        }
+        GraphPart::Source(topic) => {
+            let source = nodes.iter().position(|node| node.source_topics().contains(topic));
+            (Vec::from_iter(source), vec![topic.clone()], Vec::new())
+        }
+    })
 }
 
-pub(super) fn build_global(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-    let data = &topology.inner;
-    let members: Vec<usize> = data.globals.iter().flat_map(|(_, nodes)| nodes.clone()).collect();
-    assemble(topology, &members, global_sources(data), Vec::new(), environment, false).and_then(initialize)
-}
-
-fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
-    let nodes = data.globals.iter().flat_map(|(_, nodes)| nodes);
-    nodes.flat_map(|index| data.nodes[*index].source_topics()).collect()
-}
-
-pub(super) fn initialize(mut graph: TaskGraph) -> Result<TaskGraph, Box<ProcessError>> {
-    graph.hooks.init.drain(..).try_for_each(|init| init(&graph.context))?;
-    Ok(graph)
-}
-
-pub(super) fn assemble(
+fn assemble(
     topology: &Topology,
-    members: &[usize],
-    source_topics: Vec<TopicRef>,
-    sink_topics: Vec<TopicRef>,
+    (members, source_topics, sink_topics): Selection,
     environment: TaskEnvironment,
     is_backfilling: bool,
 ) -> Result<TaskGraph, Box<ProcessError>> {
     let (data, application_id) = (&*topology.inner, environment.application_id.clone());
-    let context = new_context(topology, members, environment);
-    let deadlines = super::deadlines::open(data, members, &context);
+    let context = new_context(topology, &members, environment);
+    let deadlines = super::deadlines::open(data, &members, &context);
     let mut hooks: Vec<Hooks> = data.nodes.iter().map(|_| Hooks::default()).collect();
     let mut ports: Vec<Option<AnyPort>> = data.nodes.iter().map(|_| None).collect();
     let mut entries: Vec<(TopicRef, Rc<dyn SourcePort>, bool)> = Vec::new();

@@ -50,7 +50,7 @@ mod writer;
 
 use std::{collections::HashMap, sync::Arc};
 
-use crate::engine::{ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
+use crate::engine::{GraphOptions, GraphPart, ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
 
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 #[doc(hidden)]
@@ -371,36 +371,11 @@ impl Topology {
     }
     /// Builds the operators of one task.
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::assemble_task(self, subtopology, environment, false).and_then(instantiate::initialize)
-    }
-    /// Like [`build_task`](Self::build_task), for a task that only sends existing table rows to newly added operators.
-    #[doc(hidden)]
-    pub fn build_backfilling_task(
-        &self,
-        subtopology: u32,
-        environment: TaskEnvironment,
-    ) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::assemble_task(self, subtopology, environment, true).and_then(instantiate::initialize)
-    }
-    /// Like [`build_task`](Self::build_task), for a task that takes no input. Its processors are not initialized.
-    #[doc(hidden)]
-    pub fn build_dormant(
-        &self,
-        subtopology: u32,
-        environment: TaskEnvironment,
-    ) -> Result<TaskGraph, Box<ProcessError>> {
-        let mut graph = instantiate::assemble_task(self, subtopology, environment, false)?;
-        graph.hooks.close.clear();
-        Ok(graph)
+        self.instantiate(environment, GraphOptions::standalone(GraphPart::Task(subtopology)))
     }
     /// Builds the operators that the global thread uses to fill the [`global_stores`](Self::global_stores).
     /// `TaskGraph::sources` lists their topics.
     pub fn build_global(&self, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::build_global(self, environment)
-    }
-    /// Builds one graph with all sub-topologies and global tables, for the test driver. Sources, sinks and stores are
-    /// concatenated in sub-topology order, global ones last.
-    pub(crate) fn build_all(&self, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::build_all(self, environment)
+        self.instantiate(environment, GraphOptions::standalone(GraphPart::Global))
     }
 }

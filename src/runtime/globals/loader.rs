@@ -9,7 +9,7 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{ClusterError, Consumer, ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
-    dsl::engine::{DroppedRecords, SourceIndex, TaskEnvironment, TaskGraph},
+    dsl::engine::{CompleteUntil, DroppedRecords, GraphOptions, GraphPart, SourceIndex, TaskEnvironment, TaskGraph},
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{is_too_old, keys},
@@ -140,6 +140,18 @@ struct Bounds {
     target: i64,
 }
 
+fn graph_options(complete_until: &CompleteUntil) -> GraphOptions<'_> {
+    GraphOptions {
+        part: GraphPart::Global,
+        tracks_effects: true,
+        keeps_decoded: false,
+        prevents_late_results: false,
+        complete_until: Some(complete_until),
+        call_clock_ms: None,
+        replay_start_ms: None,
+    }
+}
+
 impl GlobalStoreLoader {
     /// Looks up the partitions, opens the stores and starts reading at their stored positions.
     pub(super) fn open(factory: &GlobalThreadFactory, clients: &mut Clients, now: Now) -> Result<Self> {
@@ -147,26 +159,23 @@ impl GlobalStoreLoader {
         let topics = topics(b, clients)?;
         let specs: Vec<StoreSpec> = b.topology.global_stores().iter().map(|s| s.spec.clone()).collect();
         let state = GlobalState::open(&b.engine, &specs).map_err(|e| store_error(e, "opened"))?;
-        let mut graph = b
-            .topology
-            .build_global(TaskEnvironment {
-                application_id: b.config.application_id.as_str().into(),
-                task_id: TASK.into(),
-                partition: -1,
-                collector: dead_letters.clone(),
-                state: state.state().clone(),
-                handlers: b.config.handlers.clone(),
-                wall_clock_ms: now.wall_ms,
-            })
-            .map_err(|e| {
-                Error::new(ErrorKind::Topology, e.message.clone())
-                    .operator(e.node.clone())
-                    .task(TASK)
-                    .caused_by(*e)
-            })?;
-        graph.track_effects();
         let complete_until = factory.globals.complete_until.clone();
-        graph.wait_for_versions(&complete_until);
+        let options = graph_options(&complete_until);
+        let environment = TaskEnvironment {
+            application_id: b.config.application_id.as_str().into(),
+            task_id: TASK.into(),
+            partition: -1,
+            collector: dead_letters.clone(),
+            state: state.state().clone(),
+            handlers: b.config.handlers.clone(),
+            wall_clock_ms: now.wall_ms,
+        };
+        let graph = b.topology.instantiate(environment, options).map_err(|e| {
+            Error::new(ErrorKind::Topology, e.message.clone())
+                .operator(e.node.clone())
+                .task(TASK)
+                .caused_by(*e)
+        })?;
         let mut inputs = Vec::new();
         let mut tombstone_retention = TombstoneRetention::default();
         let age_ms = state.whole_at_ms().map(|at| now.wall_ms.saturating_sub(at));

@@ -85,10 +85,7 @@ impl TaskExecutor {
         for task in manager.running_mut() {
             task.check_backlog(now.elapsed);
             // After a pause, the previous round's clock would make current records seem to be from the future.
-            task.graph().replay_at(now.wall_ms);
-            if let Some(clock) = self.cx.clock.coarse_ms() {
-                task.graph().time_calls(clock);
-            }
+            task.graph().context().set_wall_clock(now.wall_ms);
         }
         self.caches.begin_round(manager.running());
     }

@@ -12,7 +12,7 @@ use crate::{
     cluster::{OffsetToCommit, TaskId},
     config::TopologyChanges,
     dsl::engine::repeats,
-    dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
+    dsl::engine::{ExpiredResults, GraphPart},
     error::{Error, ErrorKind, Result},
     runtime::deployment::backfill_error,
     runtime::stream::context::{BATCH_RECORDS, ThreadContext},
@@ -71,15 +71,10 @@ impl Migrations {
         self.0.remove(&id);
     }
 
-    pub(super) fn build_task(
-        &self,
-        topology: &Topology,
-        id: TaskId,
-        environment: TaskEnvironment,
-    ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
+    pub(super) fn graph_part(&self, id: TaskId) -> GraphPart<'static> {
         match self.0.get(&id).map(|migration| &migration.mode) {
-            Some(OpenMode::Backfilling) => topology.build_backfilling_task(id.subtopology, environment),
-            _ => topology.build_task(id.subtopology, environment),
+            Some(OpenMode::Backfilling) => GraphPart::BackfillingTask(id.subtopology),
+            _ => GraphPart::Task(id.subtopology),
         }
     }
 

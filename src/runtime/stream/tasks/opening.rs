@@ -10,7 +10,7 @@ use crate::{
         ClusterError, ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TopicPartition,
         codes::UNSTABLE_OFFSET_COMMIT,
     },
-    dsl::engine::{ProcessError, TaskEnvironment, TopicRef},
+    dsl::engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
     runtime::{
@@ -234,11 +234,9 @@ impl TaskManager {
             handlers: self.cx.config.handlers.clone(),
             wall_clock_ms: now.wall_ms,
         };
-        let graph = self.build_graph(id, &opened.inputs, environment);
-        let mut graph = graph.map_err(|error| task_build_error(*error, name))?;
-        graph.wait_for_versions(&self.cx.complete_until);
-        graph.track_effects();
-        graph.keep_aggregates_decoded();
+        let options = graph_options(self.graph_part(id, &opened.inputs), &self.cx);
+        let graph = self.cx.topology.instantiate(environment, options);
+        let graph = graph.map_err(|error| task_build_error(*error, name))?;
         let mut task = Task::open(TaskParts {
             id,
             graph,
@@ -262,6 +260,18 @@ impl TaskManager {
     }
 }
 
+fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions<'a> {
+    GraphOptions {
+        part,
+        tracks_effects: true,
+        keeps_decoded: true,
+        prevents_late_results: true,
+        complete_until: Some(&cx.complete_until),
+        call_clock_ms: cx.clock.coarse_ms(),
+        replay_start_ms: None,
+    }
+}
+
 fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
     task.compact_offsets = cx.compact_offsets;
     let waker = cx.waker.clone();
@@ -270,7 +280,6 @@ fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
         std::sync::Arc::new(move || waker.wake()),
         cx.config.exactly_once(),
     );
-    task.graph().emit_promptly_before_clocks();
     let parts = cx.topology.subtopologies();
     task.start_time(cx.topology.event_time().idle_delay(), |topic| {
         parts.iter().any(|s| s.sinks.contains(topic))

@@ -9,7 +9,7 @@ use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
     dsl::engine::repeats,
-    dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef},
+    dsl::engine::{GraphPart, TopicRef},
     error::{Error, ErrorKind, Result},
     restore::{Mover, MovingStore},
     runtime::stream::context::BACKOFF,
@@ -40,17 +40,12 @@ impl PeerOffsets {
 }
 
 impl TaskManager {
-    /// Builds the operators of a task. From `MovePhase::Send` on, its stores can contain staged keys that no processor
+    /// Selects the operators of a task. From `MovePhase::Send` on, its stores can contain staged keys that no processor
     /// may read, so the processors are not initialized.
-    pub(super) fn build_graph(
-        &self,
-        id: TaskId,
-        inputs: &[CommittedInput],
-        environment: TaskEnvironment,
-    ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
+    pub(super) fn graph_part(&self, id: TaskId, inputs: &[CommittedInput]) -> GraphPart<'static> {
         match MovePhase::of_inputs(inputs) >= Some(MovePhase::Send) {
-            true => self.cx.topology.build_dormant(id.subtopology, environment),
-            false => self.migrations.build_task(&self.cx.topology, id, environment),
+            true => GraphPart::DormantTask(id.subtopology),
+            false => self.migrations.graph_part(id),
         }
     }
 
