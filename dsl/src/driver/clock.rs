@@ -3,7 +3,7 @@
 //!
 //! A *stamp* is a position in the time order: a time and a *tie-breaker*. A *lane* is a group of inputs
 //! that are processed in stamp order. *Due work* is work that time triggers, such as closing a window. An *event* is a
-//! piped record or an explicit advance of stream time. `engine/schedule.rs` has the layout of a stamp.
+//! piped record or an explicit advance of stream time. `engine/time/schedule.rs` has the layout of a stamp.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,

@@ -17,7 +17,6 @@ mod environment;
 mod error;
 mod error_routing;
 pub(crate) mod factory;
-pub(crate) mod grace;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
@@ -37,8 +36,6 @@ mod record;
 #[doc(hidden)]
 pub mod repeats;
 mod replay;
-mod saved_time;
-pub(crate) mod schedule;
 mod shared;
 mod source;
 mod source_errors;
@@ -56,8 +53,6 @@ pub(crate) use current_record::copy_into;
 pub use dropped::{DropReason, DroppedRecords};
 pub(crate) use error::HandlerState;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};
-#[doc(hidden)]
-pub use grace::ExpiredResults;
 pub use handlers::{
     DeserializationHandler, ErrorContext, ErrorHandler, Handlers, LogAndContinue, LogAndFail, ProcessingHandler,
     ProductionHandler, Response,
@@ -68,6 +63,7 @@ pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};
 pub(crate) use source::{SourceWrapper, WrappedSource};
 pub(crate) use source_errors::ErrorsByTopic;
+pub(crate) use time::{grace, schedule};
 pub use topic::{InternalTopic, OffsetReset, TopicRef};
 pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
 
@@ -86,9 +82,8 @@ pub use self::{
     poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
-    saved_time::SavedClock,
     source::{SourceFactory, SourcePort},
     source_errors::SourceErrors,
-    time::Timing,
+    time::{Timing, grace::ExpiredResults, saved::SavedClock},
     versions::CompleteUntil,
 };

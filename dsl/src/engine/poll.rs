@@ -2,7 +2,7 @@
 //!
 //! An async operator *holds* each record until its call has completed, and then *releases* the result
 //! downstream. It is *full* when it has reached its limit of held records. A *timed* operator has a clock, for example
-//! a window; see `time.rs`. An operator waits only for operators that come later in topology order. The last operator
+//! a window; see `time/`. An operator waits only for operators that come later in topology order. The last operator
 //! therefore never waits, and there is no deadlock.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! Emits each window or session once, after it has closed and before its store expires it.
 //!
 //! The *time* of a row is the start of its window, or the end of its session. Rows are emitted in that order, and all
-//! rows before the *position* have been emitted. The *clock* is the operator's own event time (`engine/time.rs`).
-//! Normally, input records trigger the emission. If the clock is *scheduled*, `engine/schedule.rs` triggers it instead.
+//! rows before the *position* have been emitted. The *clock* is the operator's own event time (`engine/time/mod.rs`).
+//! Normally, input records trigger the emission. If the clock is *scheduled*, `engine/time/schedule.rs` triggers it instead.
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,

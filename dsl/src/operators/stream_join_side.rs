@@ -1,7 +1,7 @@
 //! One side of a stream-stream join, which matches each record with the other stream's records in its window.
 //!
 //! In a left or outer join, an unmatched record *waits* in a store until its window has closed by the *clock*, which is
-//! the event time that both sides share. `engine/time.rs` can also advance that clock and emit such records.
+//! the event time that both sides share. `engine/time/mod.rs` can also advance that clock and emit such records.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,

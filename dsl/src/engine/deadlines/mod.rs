@@ -2,8 +2,8 @@
 //! its stores in the order of their due times, so that the result does not depend on how far a record moves the clock.
 //!
 //! Three things trigger event-time deadlines. A record does so when it passes a *gate* node (`gate.rs`). The *time
-//! hook* does so between records (`engine/time.rs`). With ordered repartition, the *schedule* does
-//! (`engine/schedule.rs`). An async operator *holds* each record until its call completes. It is *full* at its limit.
+//! hook* does so between records (`engine/time/mod.rs`). With ordered repartition, the *schedule* does
+//! (`engine/time/schedule.rs`). An async operator *holds* each record until its call completes. It is *full* at its limit.
 mod gate;
 
 use std::{

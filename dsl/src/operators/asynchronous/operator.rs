@@ -304,7 +304,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     /// Fires the downstream timers that are due before the next result. Returns `false` if there was no time to fire
-    /// them all. The result must then wait until `engine/time.rs` has fired the rest.
+    /// them all. The result must then wait until `engine/time/mod.rs` has fired the rest.
     fn fire_downstream_timers(&self, cx: &TaskContext) -> Fallible<bool> {
         let Some(gate) = &self.gate else { return Ok(true) };
         let queue = self.queue.borrow();

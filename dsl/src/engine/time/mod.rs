@@ -5,6 +5,10 @@
 //! later with their old timestamps. Its *stage* is the number of topics between the application's input and the
 //! operator. In an *ordered* topology (`docs/ordered-repartition.md`), an operator can be *scheduled*. The *schedule*
 //! (`schedule.rs`) then advances its clock and emits its results, instead of the time hook.
+pub(crate) mod grace;
+pub(super) mod saved;
+pub(crate) mod schedule;
+
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
@@ -133,7 +137,7 @@ pub(crate) trait TimedOperator {
     fn rewound(&self, _cx: &TaskContext, _lost_until: i64) -> ProcessResult {
         Ok(())
     }
-    fn grace(&self) -> Option<&super::grace::Grace> {
+    fn grace(&self) -> Option<&grace::Grace> {
         None
     }
     /// Whether source records advance the clock even if they do not reach the operator.

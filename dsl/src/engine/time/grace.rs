@@ -4,7 +4,7 @@
 //! store. Closed windows that have not been emitted yet can then fall outside the retention, where reads miss them.
 use std::{cell::Cell, sync::Arc};
 
-use super::{TaskGraph, time::TimedNode};
+use super::{TaskGraph, TimedNode};
 
 /// The grace period of an operator. The time up to which windows have closed is saved with the operator's clock and
 /// never decreases.

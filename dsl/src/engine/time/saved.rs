@@ -1,9 +1,10 @@
 //! Saves and restores a task's clocks, so that closed windows stay closed after a restart. Can also rewind the clocks.
 //!
 //! An operator such as a window or `suppress` has its own event-time *clock*. Its *stage* is the number of topics
-//! between the application's input and the operator (`time.rs`). *Due work* is output that time triggers, such as a
+//! between the application's input and the operator (`mod.rs`). *Due work* is output that time triggers, such as a
 //! final window result. In an ordered topology it has a *stamp*, its position in the time order (`schedule.rs`).
-use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_stamp_not_committed, time::TimedNode};
+use super::TimedNode;
+use crate::engine::{ProcessError, ProcessResult, TaskGraph, mutants::is_stamp_not_committed};
 
 /// The state that an operator with a clock needs after a restart.
 #[doc(hidden)]

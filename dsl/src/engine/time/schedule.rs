@@ -9,11 +9,8 @@
 //! stamp of due work depends only on the operator and its rows, so it is the same after a restart.
 use std::cell::Cell;
 
-use super::{
-    ProcessError, TaskGraph,
-    mutants::is_injected,
-    time::{HasTime, TimedNode},
-};
+use super::{HasTime, TimedNode};
+use crate::engine::{ProcessError, TaskGraph, mutants::is_injected};
 
 /// The tie-breaker of due work is, from the highest bit: 10 zero bits, 16 for the operator and 38 for the partition.
 const PARTITION_BITS: u32 = 38;
@@ -84,7 +81,7 @@ impl TimedNode {
 
 /// Selects operators by the source of their input.
 #[derive(Clone, Copy)]
-pub(super) enum InputOrigin {
+pub(crate) enum InputOrigin {
     /// The operators of one lane, or of all lanes in the test driver.
     Lane(Option<usize>),
     /// The operators fed by the async operator with this index.
@@ -136,7 +133,7 @@ impl TaskGraph {
     }
 
     /// Runs the earliest due work whose stamp is at most `limit`. Returns `false` if there is no such work.
-    pub(super) fn run_earliest_due_work(
+    pub(crate) fn run_earliest_due_work(
         &self,
         origin: InputOrigin,
         limit: u128,
@@ -162,7 +159,7 @@ impl TaskGraph {
     }
 
     /// Returns a lower bound for the stamps of future due work.
-    pub(super) fn next_due_stamp(&self, origin: InputOrigin) -> u128 {
+    pub(crate) fn next_due_stamp(&self, origin: InputOrigin) -> u128 {
         let stamps = self
             .scheduled(origin)
             .map(|(node, scheduled)| node.due_stamp(scheduled));
@@ -170,7 +167,7 @@ impl TaskGraph {
     }
 
     /// Announces that the next record has this stamp. The due work that precedes it must have run.
-    pub(super) fn announce_next_stamp(&self, origin: InputOrigin, stamp: u128) {
+    pub(crate) fn announce_next_stamp(&self, origin: InputOrigin, stamp: u128) {
         let is_direct =
             |scheduled: &Scheduled| matches!(origin, InputOrigin::Results(_)) || scheduled.released_by.is_none();
         for (node, scheduled) in self.scheduled(origin).filter(|(_, scheduled)| is_direct(scheduled)) {
