@@ -12,7 +12,7 @@ use crate::{
     error::Result,
     runtime::stream::task_build_error,
     state::{GlobalReader, GlobalState, StoreSpec},
-    task::{at_record, order::replay::time_of},
+    task::at_record,
 };
 
 const TASK: &str = "global";
@@ -64,7 +64,7 @@ impl<'a> Globals<'a> {
         let mut record = row.record();
         record.offset = *offset;
         self.graph.set_partition(row.partition());
-        self.graph.follow_stamp(time_of(row.stamp()));
+        self.graph.follow_stamp(row.stamp().time());
         let processed = self
             .graph
             .process_next(SourceIndex(source.unwrap_or(0) as u32), &mut record, *time);

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     cluster::TaskId,
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, TopicRef},
+    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, TopicRef},
     error::Result,
     task::{Sticky, partition_of},
 };
@@ -85,7 +85,7 @@ pub(super) struct ReplayCollector {
     sinks: Vec<Target>,
     dynamic: RefCell<FxHashMap<Box<str>, Target>>,
     /// The stamp and the lane index of the record or time-driven work that the task is processing.
-    current: Cell<(u128, usize)>,
+    current: Cell<(Stamp, usize)>,
     pub(super) outbox: RefCell<Outbox>,
     /// The number of records for topics that have neither a reader nor an output.
     pub(super) left_out: Cell<u64>,
@@ -213,11 +213,11 @@ impl Collector for ReplayCollector {
         Ok(self.with_target(topic, |target| target.partitions))
     }
 
-    fn stamp(&self, _is_new: bool) -> (u128, usize) {
+    fn stamp(&self, _is_new: bool) -> (Stamp, usize) {
         self.current.get()
     }
 
-    fn set_stamp(&self, stamp: (u128, usize)) {
+    fn set_stamp(&self, stamp: (Stamp, usize)) {
         self.current.set(stamp);
     }
 }

@@ -1,6 +1,6 @@
 //! Packs serialized rows into buffers, so that they move to other threads or to disk without an allocation per row.
 use crate::dsl::{
-    engine::{HeaderSource, RawHeaders, RawRecord},
+    engine::{HeaderSource, RawHeaders, RawRecord, Stamp},
     prelude::Headers,
 };
 
@@ -19,7 +19,7 @@ const NULL: usize = usize::MAX;
 /// A serialized row, before it is packed.
 #[derive(Clone, Copy)]
 pub(super) struct NewRow<'a> {
-    pub(super) stamp: u128,
+    pub(super) stamp: Stamp,
     pub(super) timestamp: i64,
     pub(super) partition: i32,
     /// Identifies the row's writer: the writer's number for this topic, and the partition of the writing task.
@@ -33,7 +33,7 @@ impl NewRow<'_> {
     #[inline]
     pub(super) fn pack(&self, out: &mut Vec<u8>) {
         let (start, mut fixed) = (out.len(), [0; PARTS]);
-        fixed[STAMP..TIMESTAMP].copy_from_slice(&self.stamp.to_ne_bytes());
+        fixed[STAMP..TIMESTAMP].copy_from_slice(&self.stamp.to_bits().to_ne_bytes());
         fixed[TIMESTAMP..PARTITION].copy_from_slice(&self.timestamp.to_ne_bytes());
         fixed[PARTITION..WRITER].copy_from_slice(&self.partition.to_ne_bytes());
         fixed[WRITER..].copy_from_slice(self.writer.map(u16::to_ne_bytes).as_flattened());
@@ -74,10 +74,9 @@ impl<'a> RawRow<'a> {
         self.0[at..].first_chunk().copied().unwrap_or([0; N])
     }
 
-    /// Returns the stamp: the row's position in the order of all input, which sorts by event time first.
     #[inline]
-    pub(crate) fn stamp(self) -> u128 {
-        u128::from_ne_bytes(self.field(STAMP))
+    pub(crate) fn stamp(self) -> Stamp {
+        Stamp::from_bits(u128::from_ne_bytes(self.field(STAMP)))
     }
 
     #[inline]

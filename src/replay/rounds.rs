@@ -19,9 +19,9 @@ use super::{
     worker::{Failure, Job, TaskStatus, Worker},
 };
 use crate::{
-    dsl::engine::DroppedRecords,
+    dsl::engine::{DroppedRecords, Stamp},
     error::Result,
-    task::order::replay::{Round, stamp_after, time_of},
+    task::order::replay::Round,
 };
 
 /// The result of a replay after all rows have been written.
@@ -64,7 +64,7 @@ impl<'scope> Rounds<'scope> {
         readers.sort_by_key(|reader| reader.topic);
         readers.iter_mut().try_for_each(ReaderThread::advance)?;
         let first = readers.iter().filter_map(|reader| Some(reader.head()?.stamp())).min();
-        let globals = Globals::open(resources, first.map_or(0, time_of))?;
+        let globals = Globals::open(resources, first.map_or(0, Stamp::time))?;
         let reader = globals.as_ref().map(Globals::reader).transpose()?;
         let width = |step: &Vec<usize>| step.iter().map(|lane| plan.lanes[*lane].tasks.len()).sum();
         let (threads, round_rows) = match plan.has_cycle {
@@ -135,15 +135,15 @@ impl<'scope> Rounds<'scope> {
     /// Finds the input whose next row has the lowest stamp. Returns (stamp, index in `readers`, whether the row is for
     /// a global store). A row for a global store precedes all other rows with the same time.
     #[inline]
-    fn next_row(&self) -> Option<(u128, usize, bool)> {
+    fn next_row(&self) -> Option<(Stamp, usize, bool)> {
         let is_global = |index: usize| {
             let topic = &self.plan.topics[self.readers[index].topic];
             matches!(topic.reader, Some((Reader::Global, _)))
         };
-        let (mut lowest, mut first) = (0, None);
+        let (mut lowest, mut first) = (Stamp::MAX, None);
         for (index, reader) in self.readers.iter().enumerate() {
             let stamp = match reader.head() {
-                Some(row) if is_global(index) => stamp_after(time_of(row.stamp()) - 1),
+                Some(row) if is_global(index) => Stamp::after(row.stamp().time() - 1),
                 Some(row) => row.stamp(),
                 None => continue,
             };
@@ -156,15 +156,15 @@ impl<'scope> Rounds<'scope> {
 
     /// Reads the rows of the next round. Rows for global stores are applied immediately, but only at the start of a
     /// round. Such a row with a later time ends the round. Also returns the stamp of the round's last row.
-    fn read_round(&mut self) -> Result<(Round, Option<u128>)> {
+    fn read_round(&mut self) -> Result<(Round, Option<Stamp>)> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
         let (mut keys, mut last_row) = (RoundKeys::default(), None);
         let limit = loop {
             let Some((stamp, index, is_global)) = self.next_row() else {
-                break stamp_after(times.last().copied().unwrap_or(-1));
+                break Stamp::after(times.last().copied().unwrap_or(-1));
             };
-            if times.last() != Some(&time_of(stamp)) {
-                times.push(time_of(stamp));
+            if times.last() != Some(&stamp.time()) {
+                times.push(stamp.time());
             }
             let is_full = rows >= self.round_rows || RoundSize { rows, bytes }.reaches(self.paging.limit());
             if is_full || (is_global && times.len() > 1) {
@@ -217,7 +217,7 @@ impl<'scope> Rounds<'scope> {
 
     /// Runs each task of these lanes that has input. The first pass also runs tasks that may have time-driven work.
     fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> std::result::Result<(), Failure> {
-        let (threads, until) = (self.workers.len() + 1, time_of(round.limit));
+        let (threads, until) = (self.workers.len() + 1, round.limit.time());
         let is_long = self.paging.is_long(self.size) || self.resources.always_evicts;
         let mut jobs: Vec<Vec<Job>> = Vec::new();
         for &lane in lanes {

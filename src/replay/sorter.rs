@@ -3,7 +3,7 @@ use super::{
     packed::{NewRow, RawRow},
     spool::{MergedRuns, Run, Spool},
 };
-use crate::error::Result;
+use crate::{dsl::engine::Stamp, error::Result};
 
 /// An external merge sort. Whenever the rows exceed `memory_bytes`, they are sorted and moved to the `Spool` (a
 /// temporary file) as one run. The runs are merged at the end.
@@ -12,7 +12,7 @@ pub(super) struct Sorter {
     memory_bytes: usize,
     rows: Vec<u8>,
     /// The stamp of each row, and the row's byte offset in `rows`.
-    index: Vec<(u128, usize)>,
+    index: Vec<(Stamp, usize)>,
     runs: Vec<Run>,
 }
 

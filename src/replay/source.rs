@@ -19,7 +19,7 @@ use super::{
 use crate::{
     dsl::{
         engine::{
-            GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex,
+            GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, Stamp,
             TaskEnvironment, TaskGraph, TopicRef, Topology,
         },
         prelude::Headers,
@@ -28,11 +28,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::patterns::Patterns,
     state::{NoChangelog, StateEngine, TaskState},
-    task::{
-        Sticky,
-        order::replay::{SourceStamps, rank_of},
-        partition_of,
-    },
+    task::{Sticky, order::replay::SourceStamps, partition_of},
 };
 
 /// The number of rows between two updates of the progress.
@@ -152,8 +148,8 @@ impl Source {
     }
 
     /// Returns the `Input::position` of the row with this stamp. Rows do not carry a position, so the input is reread.
-    pub(super) fn position_of(&mut self, stamp: u128, settings: &SourceSettings) -> Option<String> {
-        if rank_of(stamp) != Some(settings.rank) || !self.input.rewind() {
+    pub(super) fn position_of(&mut self, stamp: Stamp, settings: &SourceSettings) -> Option<String> {
+        if stamp.topic() != Some(settings.rank) || !self.input.rewind() {
             return None;
         }
         let (mut reader, mut row) = (Reader::new(self, settings).ok()?, SerializedRow::default());

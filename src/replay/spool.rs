@@ -11,6 +11,7 @@ use std::{
 
 use super::packed::{CHUNK_BYTES, RawRow};
 use crate::{
+    dsl::engine::Stamp,
     error::{Error, ErrorKind, Result},
     runtime::spill::temporary_file,
 };
@@ -167,7 +168,7 @@ pub(super) struct MergedRuns {
     /// Each run with its current chunk and the byte offset of the next row in that chunk.
     runs: Vec<(Run, Vec<u8>, usize)>,
     /// A min-heap with the stamp of each run's next row, and the run's index in `runs`.
-    heads: BinaryHeap<Reverse<(u128, usize)>>,
+    heads: BinaryHeap<Reverse<(Stamp, usize)>>,
     /// The size of the row that was returned last.
     last_row_bytes: usize,
 }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{DroppedRecords, GraphPart, TaskGraph, calls::Notify},
+    dsl::engine::{DroppedRecords, GraphPart, Stamp, TaskGraph, calls::Notify},
     error::{Error, Result},
     runtime::{spill::Spill, stream::task_build_error},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
@@ -49,7 +49,7 @@ pub(super) struct TaskStatus {
 pub(super) struct Failure {
     pub(super) error: Error,
     /// The stamp of the record on which an operator failed. It identifies the input row that led to the record.
-    pub(super) stamp: Option<u128>,
+    pub(super) stamp: Option<Stamp>,
 }
 
 impl From<Error> for Failure {

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Topology, repeats},
+    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, Topology, repeats},
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
 
@@ -189,11 +189,11 @@ impl Collector for TaskCollector {
         })
     }
 
-    fn stamp(&self, is_new: bool) -> (u128, usize) {
+    fn stamp(&self, is_new: bool) -> (Stamp, usize) {
         self.stamper.save(is_new)
     }
 
-    fn set_stamp(&self, stamp: (u128, usize)) {
+    fn set_stamp(&self, stamp: (Stamp, usize)) {
         self.stamper.restore(stamp);
     }
 

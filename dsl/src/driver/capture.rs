@@ -13,7 +13,7 @@ use super::{
     log::{ProducedRef, RecordLog},
     queues::{PipedRecord, QueuedRecord},
 };
-use crate::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, SourceIndex};
+use crate::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, SourceIndex, Stamp};
 
 type Callback = Rc<RefCell<dyn FnMut(ProducedRef<'_>)>>;
 
@@ -71,7 +71,7 @@ pub(super) struct Capture {
     spare_record: Cell<Option<Box<QueuedRecord>>>,
     /// The log length after the last completed step. The output of a failed step is truncated there.
     completed_len: Cell<usize>,
-    stamp: Cell<(u128, usize)>,
+    stamp: Cell<(Stamp, usize)>,
 }
 
 impl Capture {
@@ -267,11 +267,11 @@ impl Collector for Capture {
         Ok(1)
     }
 
-    fn stamp(&self, _is_new: bool) -> (u128, usize) {
+    fn stamp(&self, _is_new: bool) -> (Stamp, usize) {
         self.stamp.get()
     }
 
-    fn set_stamp(&self, stamp: (u128, usize)) {
+    fn set_stamp(&self, stamp: (Stamp, usize)) {
         self.stamp.set(stamp);
     }
 }

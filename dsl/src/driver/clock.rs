@@ -1,9 +1,8 @@
 //! The clock of an ordered topology in the driver, which stamps input records in the order in which they are piped.
 //! It also holds the records that the topology writes to itself, and releases them in the order of an application.
 //!
-//! A *stamp* is a position in the time order: a time and a *tie-breaker*. A *lane* is a group of inputs
-//! that are processed in stamp order. *Due work* is work that time triggers, such as closing a window. An *event* is a
-//! piped record or an explicit advance of stream time. `engine/time/schedule.rs` has the layout of a stamp.
+//! A *lane* is a group of inputs that are processed in [`Stamp`] order. *Due work* is work that time triggers, such as
+//! closing a window. An *event* is a piped record or an explicit advance of stream time.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -11,17 +10,17 @@ use std::{
 
 use super::queues::QueuedRecord;
 use crate::{
-    engine::{SourceIndex, TaskGraph, TopicRef},
+    engine::{SourceIndex, Stamp, TaskGraph, TopicRef},
     topology::Topology,
 };
 
-/// The lowest tie-breaker (the low 64 bits of a stamp) of an input record. It is above that of any due work.
-const MIN_TIE_BREAKER: u64 = 1 << 63;
+/// The topic number in the stamps of all events, so that only their sequence breaks ties.
+const EVENT_TOPIC: usize = 511;
 
 /// The order of looped-back records. A task waits for upstream lanes, and takes equal stamps by input, then by writer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
-    stamp: u128,
+    stamp: Stamp,
     /// The number of lanes in `DriverClock::lanes` up to and including the reader.
     lanes: usize,
     input: Option<usize>,
@@ -38,7 +37,7 @@ pub(super) struct DriverClock {
     held: RefCell<BTreeMap<Position, (SourceIndex, Box<QueuedRecord>)>>,
     sequence: Cell<u64>,
     time: Cell<i64>,
-    events: Cell<u64>,
+    events: Cell<i64>,
 }
 
 impl DriverClock {
@@ -78,7 +77,7 @@ impl DriverClock {
     }
 
     /// Returns the stamp of the next held record, and the lanes whose due work up to that stamp precedes it.
-    pub(super) fn peek(&self) -> Option<(u128, &[usize])> {
+    pub(super) fn peek(&self) -> Option<(Stamp, &[usize])> {
         let next = *self.held.borrow().first_key_value()?.0;
         Some((next.stamp, &self.lanes[..next.lanes]))
     }
@@ -88,8 +87,11 @@ impl DriverClock {
     }
 
     /// Returns the stamp of the last event.
-    pub(super) fn stamp(&self) -> u128 {
-        u128::try_from(self.time.get()).map_or(0, |time| (time << 64) | u128::from(MIN_TIE_BREAKER | self.events.get()))
+    pub(super) fn stamp(&self) -> Stamp {
+        match self.time.get() {
+            ..0 => Stamp::default(),
+            time => Stamp::new(time, Stamp::origin(EVENT_TOPIC, 0), self.events.get()),
+        }
     }
 
     /// Counts an event, and advances the clock to its time.

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     engine::{
-        Collector, GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph,
+        Collector, GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, Stamp, TaskEnvironment, TaskGraph,
         heap::TimeHeap,
     },
     topology::Topology,
@@ -264,7 +264,7 @@ impl Core {
 
     /// Processes one record. In an ordered topology, a looped-back record has a `stamp`, the position in the time order
     /// of the event that caused it. A piped record has none, and advances the clock instead.
-    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
+    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<Stamp>) -> Result<()> {
         if let Some(clock) = &self.clock
             && let Some(lane) = clock.lane(source)
         {
@@ -279,7 +279,7 @@ impl Core {
         Ok(self.graph.process(source, raw, timestamp)?)
     }
 
-    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, stamp: Option<u128>) -> Result<()> {
+    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, stamp: Option<Stamp>) -> Result<()> {
         let (offset, partition_time) = {
             let mut inputs = self.inputs.borrow_mut();
             let queue = &mut inputs.sources[source.0 as usize];

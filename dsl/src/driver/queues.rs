@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millstream_state::Headers;
 
-use crate::engine::{HeaderSource, RawHeaders, RawRecord, SourceIndex, TaskGraph, copy_into};
+use crate::engine::{HeaderSource, RawHeaders, RawRecord, SourceIndex, Stamp, TaskGraph, copy_into};
 use crate::topology::java_hash::java_partition_order;
 
 /// A record as it is piped, borrowed from the caller.
@@ -67,7 +67,7 @@ pub(super) struct QueuedRecord {
     pub(super) offset: i64,
     pub(super) headers: Headers,
     /// In an ordered topology, if the topology itself wrote this record: the position of its cause in the time order.
-    pub(super) stamp: u128,
+    pub(super) stamp: Stamp,
     /// The lane that wrote such a record.
     pub(super) lane: usize,
 }

@@ -6,6 +6,7 @@
 use millstream_state::Headers;
 
 use super::BoxError;
+use super::Stamp;
 
 /// A topic that a task writes to: an index into the sinks of its `TaskGraph`, or a dynamic name.
 #[derive(Clone, Copy, Debug)]
@@ -48,12 +49,12 @@ pub trait Collector {
     /// Returns the stamp and the lane that ordered repartition assigns to the current output. Set `is_new` if no input
     /// record caused the output. The returned stamp is then not lower than the task's promise.
     #[doc(hidden)]
-    fn stamp(&self, _is_new: bool) -> (u128, usize) {
-        (0, 0)
+    fn stamp(&self, _is_new: bool) -> (Stamp, usize) {
+        Default::default()
     }
     /// Sets the stamp and the lane of the following output, for example before the result of an async call.
     #[doc(hidden)]
-    fn set_stamp(&self, _stamp: (u128, usize)) {}
+    fn set_stamp(&self, _stamp: (Stamp, usize)) {}
 }
 
 /// Discards all records.

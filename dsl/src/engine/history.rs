@@ -15,9 +15,8 @@ use super::{
 
 /// Wraps an operator that skips history.
 ///
-/// A record's *stamp* is its position in the time order of the input, and has a time in its upper 64 bits. The filter
-/// compares the cut-over with that time, not with the record's timestamp. A window that closes after the cut-over is
-/// therefore emitted, however old its records are.
+/// The filter compares the cut-over with the time of the record's [stamp](super::Stamp), not with its timestamp. A window
+/// that closes after the cut-over is therefore emitted, however old its records are.
 pub(crate) struct SkipHistory;
 
 impl Around for SkipHistory {
@@ -29,7 +28,7 @@ impl Around for SkipHistory {
     ) -> ProcessResult {
         let is_before = |cut_over: i64| match is_injected("HistorySkippedByTimestamp") {
             true => record.timestamp < cut_over,
-            false => cx.collector().stamp(false).0 >> 64 < u128::from(cut_over.unsigned_abs()),
+            false => cx.collector().stamp(false).0.time() < cut_over,
         };
         match cx.output_cut_over.get().is_some_and(is_before) {
             true => Ok(()),

@@ -7,16 +7,15 @@
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use super::{
-    ProcessError, ProcessResult, SourceIndex, TaskContext, TaskGraph,
+    ProcessError, ProcessResult, SourceIndex, Stamp, TaskContext, TaskGraph,
     calls::{CallRuntime, Notify},
     deadlines::Gate,
     punctuation::PunctuationQueue,
     schedule::InputOrigin,
 };
 
-/// A pair of *stamp* and *lane*. The stamp is a record's position in the time order of an ordered topology. The lane is
-/// the index of the group of inputs that the record came from. See `docs/ordered-repartition.md`.
-pub(crate) type Stamp = (u128, usize);
+/// A stamp, and the index of the *lane*: the group of inputs that the record came from.
+pub(crate) type LaneStamp = (Stamp, usize);
 
 /// An async operator, which holds records until work outside the task is complete.
 pub(crate) trait AsyncOperator {
@@ -34,9 +33,9 @@ pub(crate) trait AsyncOperator {
     /// The sequence numbers from the oldest held record up to the next record to arrive.
     fn sequences(&self) -> std::ops::Range<u64>;
     fn lowest_timestamp(&self) -> Option<i64>;
-    fn oldest_stamp(&self) -> Option<Stamp>;
+    fn oldest_stamp(&self) -> Option<LaneStamp>;
     /// Sets the highest stamp for a record that [needs a new one](PollState::needs_new_stamp).
-    fn limit_new_stamps(&self, limit: u128);
+    fn limit_new_stamps(&self, limit: Stamp);
     /// The stream time of the last released record, or `None` if the operator holds no records.
     fn stream_time(&self) -> Option<i64>;
 }
@@ -136,7 +135,7 @@ impl TaskGraph {
 
     /// Returns the lowest stamp of a held record. Its result will carry that stamp, so the task must not tell
     /// downstream tasks that only higher stamps will follow.
-    pub fn held_stamp(&self) -> Option<(u128, usize)> {
+    pub fn held_stamp(&self) -> Option<(Stamp, usize)> {
         self.async_operators().filter_map(|op| op.oldest_stamp()).min()
     }
 
@@ -190,9 +189,9 @@ impl TaskGraph {
     /// Keeps the output of a punctuation from overtaking what earlier async operators have yet to forward: their held
     /// records, and the due work that their results have created.
     fn limit_new_stamps(&self) {
-        let mut limit = u128::MAX;
+        let mut limit = Stamp::MAX;
         for (index, pair) in self.async_operators.windows(2).enumerate() {
-            let held = pair[0].operator.oldest_stamp().map_or(u128::MAX, |(stamp, _)| stamp);
+            let held = pair[0].operator.oldest_stamp().map_or(Stamp::MAX, |(stamp, _)| stamp);
             limit = limit.min(held).min(self.next_due_stamp(InputOrigin::Results(index)));
             pair[1].operator.limit_new_stamps(limit);
         }

@@ -6,7 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::ClockPart;
-use crate::dsl::{engine::SavedClock, fnv::hash32};
+use crate::dsl::{
+    engine::{SavedClock, Stamp},
+    fnv::hash32,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::task) struct Clocks {
@@ -36,8 +39,11 @@ impl Clocks {
             (ClockPart::Newest, Some(clock.newest)),
             (ClockPart::Ahead, Some(clock.now).filter(|now| *now > clock.newest)),
             (ClockPart::Behind, Some(clock.now).filter(|now| *now < clock.newest)),
-            (ClockPart::StampTime, clock.stamp.map(|stamp| (stamp >> 64) as i64)),
-            (ClockPart::StampPosition, clock.stamp.map(|stamp| stamp as i64)),
+            (ClockPart::StampTime, clock.stamp.map(|stamp| stamp.to_parts().0)),
+            (
+                ClockPart::StampPosition,
+                clock.stamp.map(|stamp| stamp.to_parts().1 as i64),
+            ),
         ];
         let parts = parts
             .into_iter()
@@ -58,7 +64,7 @@ impl Clocks {
         SavedClock {
             newest: newest.unwrap_or(fallback.newest),
             now: value(ClockPart::Ahead).map_or(now, |ahead| ahead.max(now)),
-            stamp: stamp.map(|(time, position)| (u128::from(time as u64) << 64) | u128::from(position as u64)),
+            stamp: stamp.map(|(time, position)| Stamp::from_parts(time, position as u64)),
             next: fallback.next,
             rows: self.parts.get(&rows_key(id, fallback.next)).copied().unwrap_or(0),
         }

@@ -39,7 +39,7 @@ pub(super) struct OffsetMetadata {
     /// With ordered repartition, the highest timestamp fetched, even if its record is not processed yet. All instances
     /// read it to find the event time up to which the source partitions are complete.
     pub(super) max_fetched_ms: Option<i64>,
-    /// With ordering, the time in the stamp (`order/stamp.rs`) of the last processed record of a source partition.
+    /// With ordering, the time in the stamp of the last processed record of a source partition.
     pub(super) last_stamp_ms: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
     /// Stored with every input of the task. If an offset lacks this field, every release assumes that work remains.

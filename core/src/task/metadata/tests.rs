@@ -18,7 +18,7 @@ use super::{
     packed::{MIN_LOGS, checksum},
 };
 use crate::{
-    dsl::engine::SavedClock,
+    dsl::engine::{SavedClock, Stamp},
     task::{Lineage, LogId, LogPosition, Pending, TableMarker, order::Checkpoint},
 };
 
@@ -39,7 +39,7 @@ fn clock() -> impl Strategy<Value = SavedClock> {
     parts.prop_map(|(newest, now, stamp, next, rows)| SavedClock {
         newest,
         now,
-        stamp,
+        stamp: stamp.map(Stamp::from_bits),
         next,
         rows,
     })

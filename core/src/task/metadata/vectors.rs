@@ -2,7 +2,7 @@
 
 use super::{CommittedMetadata, HeldCount, OffsetMetadata};
 use crate::{
-    dsl::engine::SavedClock,
+    dsl::engine::{SavedClock, Stamp},
     task::{Lineage, LogId, LogPosition, LoggedStores, Pending, TableMarker, order::processed_below},
 };
 
@@ -135,7 +135,7 @@ fn the_names_of_clocks_never_change() {
     let clock = SavedClock {
         newest: 9,
         now: 7,
-        stamp: Some((1 << 64) | 2),
+        stamp: Some(Stamp::from_bits((1 << 64) | 2)),
         next: 5,
         rows: 3,
     };

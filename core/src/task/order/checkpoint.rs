@@ -3,7 +3,7 @@
 //! A *merge* processes the records of a repartition topic by *stamp* (their position in time order), not by offset.
 //! Some records after the committed offset may therefore be processed already. The checkpoint identifies those records.
 
-use super::stamp::{Stamp, WriterId};
+use super::{Stamp, stamp::WriterId};
 use crate::task::metadata::{OffsetMetadata, take};
 
 /// The position of a record in the output of a merge. The last element is its offset.
@@ -42,12 +42,12 @@ impl Checkpoint {
         let rest = &mut bytes;
         Some(Self {
             last_released: (
-                Stamp::read(rest)?,
+                Stamp::from_bytes(take(rest)?),
                 WriterId::read(rest)?,
                 i64::from_be_bytes(take(rest)?),
             ),
             skip_below: i64::from_be_bytes(take(rest)?),
-            min_promise: Stamp::read(rest)?,
+            min_promise: Stamp::from_bytes(take(rest)?),
             held: u64::from_be_bytes(take(rest)?),
             read_offset,
             gaps: None,

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{InputOrder, stamp::Stamp};
+use super::InputOrder;
 use crate::{
     cluster::TopicPartition,
     dsl::engine::Topology,
@@ -92,7 +92,7 @@ impl Task {
         if !warm_start.waiting.is_empty() {
             return self.switch_to_live_topics();
         }
-        let held = self.graph.held_stamp().map(|(stamp, _)| Stamp(stamp));
+        let held = self.graph.held_stamp().map(|(stamp, _)| stamp);
         let emitting = self
             .graph
             .is_emitting()

@@ -4,10 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    InputOrder, buffer_failed,
-    stamp::{Stamp, WriterId},
-};
+use super::{InputOrder, Stamp, buffer_failed, stamp::WriterId};
 use crate::{
     dsl::engine::{TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,

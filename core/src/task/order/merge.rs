@@ -18,11 +18,12 @@ use std::{
 use rustc_hash::FxHashMap;
 
 use super::{
+    Stamp,
     checkpoint::Checkpoint,
     milestone::Milestone,
     queue::{ChunkStore, Queue, QueuedRecord},
     recovery::CheckpointSearch,
-    stamp::{Content, Stamp, Stamped, WriterId},
+    stamp::{Content, Stamped, WriterId},
 };
 use crate::{
     cluster::RecordBatch,

@@ -41,13 +41,12 @@ use {
     lane::{Lane, LaneOutlook},
     merge::Merge,
     source::Source,
-    stamp::Stamp,
 };
 
 use super::{Task, TaskCollector, failure::failure, input::Input};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{TaskGraph, TopicRef, Topology},
+    dsl::engine::{Stamp, TaskGraph, TopicRef, Topology},
     error::{Error, ErrorKind, Result},
 };
 
@@ -80,17 +79,17 @@ impl TaskOrder {
     /// `rewind_stream_time` resets a clock that a bad timestamp has moved into the future. Stamps never decrease, so
     /// they stay in the future. The clock then follows the timestamp of the next record instead of its stamp.
     #[inline(always)]
-    fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> u128 {
+    fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> Stamp {
         let limit = outlook.limit(self.slack_ms);
         let Some(wall_ms) = self.max_trusted_ms.filter(|wall_ms| limit.time() > *wall_ms) else {
-            return limit.0;
+            return limit;
         };
         let head = lane
             .inputs
             .get(outlook.head.input)
             .filter(|_| outlook.may_proceed(self.slack_ms));
         let timestamp = head.and_then(|n| lane::next_timestamp(&inputs[*n]));
-        timestamp.map_or(0, |timestamp| Stamp::after(timestamp.min(wall_ms)).0)
+        timestamp.map_or(Stamp::default(), |timestamp| Stamp::after(timestamp.min(wall_ms)))
     }
 }
 

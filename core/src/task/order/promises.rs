@@ -6,11 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    BlockedTask, Horizon, InputOrder,
-    source::Scan,
-    stamp::{Content, Stamp},
-};
+use super::{BlockedTask, Horizon, InputOrder, Stamp, source::Scan, stamp::Content};
 use crate::{
     clock::{Now, before},
     cluster::{Consumer, TaskId},
@@ -52,7 +48,7 @@ impl Task {
                 if !is_injected("PromisePassesDueWork")
                     && order.max_trusted_ms.is_none_or(|wall| lane.promise.time() <= wall)
                 {
-                    lane.promise = lane.promise.min(Stamp(due));
+                    lane.promise = lane.promise.min(due);
                 }
             }
             if let Some(delay) = order.topology.event_time().idle_delay() {
@@ -88,7 +84,7 @@ impl Task {
             // Output without an input record, such as that of a wall-clock timer, is stamped just before the promise.
             // If its stamp equalled the promise, downstream tasks would hold it until all other writers had passed it.
             if let ([lane], None) = (&order.lanes[..], self.graph.held_stamp()) {
-                let earliest = Stamp(lane.promise.0.saturating_sub(1));
+                let earliest = lane.promise.previous();
                 order
                     .collector
                     .stamper
@@ -138,7 +134,7 @@ impl Task {
             return Ok(false);
         };
         let (stamper, mut sent) = (&order.collector.stamper, false);
-        let held = self.graph.held_stamp().map_or(Stamp::MAX, |(stamp, _)| Stamp(stamp));
+        let held = self.graph.held_stamp().map_or(Stamp::MAX, |(stamp, _)| stamp);
         let held_time = self.graph.held_time(usize::MAX);
         for (sink, writers) in stamper.sinks.iter().enumerate() {
             for writer in writers {

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, io, rc::Rc};
 
-use super::stamp::Stamp;
+use super::Stamp;
 use crate::{
     dsl::engine::{HeaderSource, RawHeaders, RawRecord},
     state::Headers,
@@ -93,7 +93,7 @@ impl Queue {
             &mut self.back
         };
         out.reserve(bytes);
-        out.extend_from_slice(&stamp.0.to_ne_bytes());
+        out.extend_from_slice(&stamp.to_bits().to_ne_bytes());
         out.extend_from_slice(&record.offset.to_ne_bytes());
         out.extend_from_slice(&record.timestamp.to_ne_bytes());
         for part in parts {
@@ -106,7 +106,10 @@ impl Queue {
     #[inline]
     pub(super) fn peek(&self) -> Option<(Stamp, i64)> {
         let rest = &mut self.front.get(self.head_offset..)?;
-        Some((Stamp(u128::from_ne_bytes(take(rest)?)), i64::from_ne_bytes(take(rest)?)))
+        Some((
+            Stamp::from_bits(u128::from_ne_bytes(take(rest)?)),
+            i64::from_ne_bytes(take(rest)?),
+        ))
     }
 
     #[inline]

@@ -10,8 +10,8 @@
 use std::rc::Rc;
 
 use super::{
-    Checkpoint, ChunkStore, InputOrder, Merge,
-    stamp::{Content, Stamp, Stamped, WriterId},
+    Checkpoint, ChunkStore, InputOrder, Merge, Stamp,
+    stamp::{Content, Stamped, WriterId},
 };
 use crate::{
     cluster::RecordBatch,

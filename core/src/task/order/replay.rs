@@ -16,23 +16,6 @@ use crate::{
     task::{failure::failure, input::Input},
 };
 
-/// Returns the time of a stamp.
-#[inline]
-pub fn time_of(stamp: u128) -> i64 {
-    Stamp(stamp).time()
-}
-
-/// Returns the index, in declaration order, of the source topic that a stamp comes from, or `None` for due work.
-pub fn rank_of(stamp: u128) -> Option<usize> {
-    Stamp(stamp).topic()
-}
-
-/// Returns the lowest stamp that is later than `time`.
-#[inline]
-pub fn stamp_after(time: i64) -> u128 {
-    Stamp::after(time).0
-}
-
 /// Stamps the rows of one source partition.
 pub struct SourceStamps {
     source: Source,
@@ -53,16 +36,16 @@ impl SourceStamps {
 
     /// Returns the stamp that a task gives to the next record of the partition.
     #[inline]
-    pub fn in_arrival_order(&mut self, timestamp: i64) -> u128 {
+    pub fn in_arrival_order(&mut self, timestamp: i64) -> Stamp {
         self.source.time = self.source.observe_timestamp(timestamp);
         self.in_time_order(self.source.time)
     }
 
     /// Returns a stamp with exactly this `time`, for a partition that will be sorted. Ties keep their input order.
     #[inline]
-    pub fn in_time_order(&mut self, time: i64) -> u128 {
+    pub fn in_time_order(&mut self, time: i64) -> Stamp {
         self.offset += 1;
-        Stamp::new(time, self.origin, self.offset).0
+        Stamp::new(time, self.origin, self.offset)
     }
 }
 
@@ -70,7 +53,7 @@ impl SourceStamps {
 #[derive(Debug, Default)]
 pub struct Round {
     /// No later record has a lower stamp.
-    pub limit: u128,
+    pub limit: Stamp,
     /// The ascending times of the round's rows and of the next row. Wall-clock punctuations run at these times.
     pub times: Vec<i64>,
     /// Zero until the input ends. Then all windows of the first `finished` stages close. An operator's stage is the
@@ -95,7 +78,7 @@ pub struct ReplayTask {
     /// The last time to which the wall clock was advanced without running a punctuation.
     idle_tick: i64,
     /// The stamp of the record that has failed.
-    pub failed_stamp: Option<u128>,
+    pub failed_stamp: Option<Stamp>,
 }
 
 /// Runs between two records, where the stores may commit.
@@ -147,11 +130,11 @@ impl ReplayTask {
 
     /// Buffers a record. `writer` holds the writer's number in the order plan, and the partition of its task.
     #[inline]
-    pub fn receive(&mut self, input: usize, stamp: u128, writer: [u16; 2], record: RawRecord<'_>) -> Result<()> {
+    pub fn receive(&mut self, input: usize, stamp: Stamp, writer: [u16; 2], record: RawRecord<'_>) -> Result<()> {
         let ([number, partition], InputOrder::Merge(merge)) = (writer, &mut self.inputs[input].order) else {
             return Ok(());
         };
-        let appended = merge.append(Stamp(stamp), WriterId { number, partition }, record);
+        let appended = merge.append(stamp, WriterId { number, partition }, record);
         appended.map_err(|e| buffer_failed(e, &self.name))
     }
 
@@ -168,7 +151,7 @@ impl ReplayTask {
         };
         self.drain(index, round, wait, after_step)?;
         if round.finished > 0 {
-            self.collector.set_stamp((round.limit.saturating_sub(1), lane));
+            self.collector.set_stamp((round.limit.previous(), lane));
             self.emit(round.finished)?;
             self.drain(index, round, wait, after_step)?;
         }
@@ -206,7 +189,7 @@ impl ReplayTask {
         let (lane, graph) = (&self.lanes[lane], &self.graph);
         let outlook = lane.outlook(&mut self.inputs, graph, &self.name)?;
         let head = outlook.may_proceed(0).then_some(outlook.head);
-        let next = head.map_or(round.limit, |head| head.stamp.0);
+        let next = head.map_or(round.limit, |head| head.stamp);
         let tick = self.next_tick(round).filter(|tick| *tick <= next);
         if lane.has_due_work {
             let has_run = graph.run_due(Some(lane.number), tick.unwrap_or(next), &mut || !graph.is_full());
@@ -217,33 +200,33 @@ impl ReplayTask {
         if let Some(tick) = tick {
             let (current, _) = self.collector.stamp(false);
             self.collector.set_stamp((current.max(tick), lane.number));
-            if !graph.advance_wall_clock(time_of(tick)).map_err(|e| self.failure(*e))? {
-                self.idle_tick = time_of(tick);
+            if !graph.advance_wall_clock(tick.time()).map_err(|e| self.failure(*e))? {
+                self.idle_tick = tick.time();
             }
             return Ok(true);
         }
         let Some(head) = head else { return Ok(false) };
         if lane.has_due_work {
-            graph.enter_stamp(lane.number, head.stamp.0);
+            graph.enter_stamp(lane.number, head.stamp);
         }
         graph.follow_stamp(head.stamp.time());
-        self.collector.set_stamp((head.stamp.0, lane.number));
+        self.collector.set_stamp((head.stamp, lane.number));
         let input = &mut self.inputs[lane.inputs[head.input]];
         // The error of a punctuation that follows the record has no offset.
         lane::process(input, head.stamp, 0, graph, &self.name)
-            .inspect_err(|error| self.failed_stamp = error.context().offset.map(|_| head.stamp.0))?;
+            .inspect_err(|error| self.failed_stamp = error.context().offset.map(|_| head.stamp))?;
         Ok(true)
     }
 
     /// Returns the stamp of the next wall-clock punctuation. A punctuation runs only at the time of a row, from any
     /// partition, so that a gap of years in the input does not run it millions of times.
     #[inline]
-    fn next_tick(&self, round: &Round) -> Option<u128> {
+    fn next_tick(&self, round: &Round) -> Option<Stamp> {
         let due = self.graph.next_wall_clock_punctuation()?;
         let earliest = due
             .max(self.graph.wall_clock_ms())
             .max(self.idle_tick.saturating_add(1));
         let time = round.times.get(round.times.partition_point(|time| *time < earliest))?;
-        Some(stamp_after(time - 1))
+        Some(Stamp::after(time - 1))
     }
 }

@@ -1,7 +1,7 @@
 //! Gives each record of a source partition its *stamp*, the record's position in the time order of all input. While no
 //! record is buffered, this module supplies the lowest stamp that a future record of the partition can have.
 
-use super::{milestone::Milestone, stamp::Stamp};
+use super::{Stamp, milestone::Milestone};
 
 /// A timestamp is ignored for ordering if it is more than this far ahead of both the wall clock and the partition time.
 /// Stamps never decrease, so one wrong timestamp would otherwise move all later stamps into the future.

@@ -3,68 +3,11 @@
 //! Every value ends with 24 bytes, big-endian: `stamp(16) writer number(2) writer partition(2) kind(1) magic(3)`.
 //! A record header is not used, because it would cost allocations per record in both the producer and the consumer.
 
+use super::Stamp;
 use crate::task::metadata::take;
 
 const MAGIC: [u8; 3] = [0xf7, b'O', 1];
 const TRAILER_BYTES: usize = 24;
-const OFFSET_BITS: u32 = 38;
-const ONE_TOPIC: u128 = 1 << (16 + OFFSET_BITS);
-
-/// The position of a source record in the total order of all input: `time(64) topic(10) partition(16) offset(38)` bits.
-///
-/// All records derived from a source record have its stamp. Topic number zero is reserved for *due work*: work that
-/// time triggers, such as firing a timer or closing a window.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Stamp(pub(super) u128);
-
-impl Stamp {
-    pub(super) const MAX: Self = Self(u128::MAX);
-
-    /// Returns the bits that name a source partition.
-    pub(super) fn origin(topic: usize, partition: i32) -> u64 {
-        ((((topic + 1).min(1023) as u64) << 16) | u64::from(partition as u16)) << OFFSET_BITS
-    }
-
-    /// Returns the topic of [`origin`](Self::origin), or `None` for due work.
-    pub(super) fn topic(self) -> Option<usize> {
-        ((self.0 as u64 >> (16 + OFFSET_BITS)) as usize).checked_sub(1)
-    }
-
-    #[inline]
-    pub(super) fn new(time: i64, origin: u64, offset: i64) -> Self {
-        let origin_and_offset = origin | (offset as u64 & ((1 << OFFSET_BITS) - 1));
-        Self(((time.max(0) as u128) << 64) | u128::from(origin_and_offset))
-    }
-
-    /// Returns the lowest stamp that is later than `time`.
-    pub(super) fn after(time: i64) -> Self {
-        Self(u128::try_from(time).map_or(0, |time| (time + 1) << 64))
-    }
-
-    #[inline]
-    pub(super) fn time(self) -> i64 {
-        i64::try_from(self.0 >> 64).unwrap_or(i64::MAX)
-    }
-
-    /// Returns the stored form, which numbers source topics from 0 instead of from 1. Subtracting one topic turns due
-    /// work (topic 0) into the last topic of the previous millisecond, which preserves the order.
-    #[inline]
-    pub(super) fn to_bytes(self) -> [u8; 16] {
-        match self {
-            Self::MAX => u128::MAX,
-            Self(stamp) => stamp.saturating_sub(ONE_TOPIC),
-        }
-        .to_be_bytes()
-    }
-
-    #[inline]
-    pub(super) fn read(rest: &mut &[u8]) -> Option<Self> {
-        Some(match u128::from_be_bytes(take(rest)?) {
-            0 => Self(0),
-            stored => Self(stored.saturating_add(ONE_TOPIC)),
-        })
-    }
-}
 
 /// Identifies a writer by its number in the topology's order plan and the partition of its task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -130,7 +73,7 @@ impl<'a> Stamped<'a> {
         let (value, trailer) = bytes.split_last_chunk::<TRAILER_BYTES>()?;
         let mut rest = trailer.strip_suffix(&MAGIC)?;
         Some(Self {
-            stamp: Stamp::read(&mut rest)?,
+            stamp: Stamp::from_bytes(take(&mut rest)?),
             writer: WriterId::read(&mut rest)?,
             content: match (rest, value) {
                 ([0], _) => Content::Value(Some(value)),

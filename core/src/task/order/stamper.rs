@@ -5,7 +5,10 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 
-use super::stamp::{Content, Stamp, Stamped, WriterId};
+use super::{
+    Stamp,
+    stamp::{Content, Stamped, WriterId},
+};
 use crate::{
     cluster::TaskId,
     dsl::{
@@ -60,14 +63,14 @@ impl Stamper {
     /// Returns the stamp and the lane for a record that an async operator holds. `is_new` means that no input record
     /// caused it, as in a punctuation. Its stamp is then raised to the current promise. With the old stamp of the last
     /// input record, an idle task could not raise its promise for as long as the operator holds the record.
-    pub(in crate::task) fn save(&self, is_new: bool) -> (u128, usize) {
+    pub(in crate::task) fn save(&self, is_new: bool) -> (Stamp, usize) {
         let (lane, stamp) = self.current.get();
         let stamp = if is_new { stamp.max(self.promise.get()) } else { stamp };
-        (stamp.0, lane)
+        (stamp, lane)
     }
 
-    pub(in crate::task) fn restore(&self, (stamp, lane): (u128, usize)) {
-        self.current.set((lane, Stamp(stamp)));
+    pub(in crate::task) fn restore(&self, (stamp, lane): (Stamp, usize)) {
+        self.current.set((lane, stamp));
     }
 
     /// Returns the value with its stamp appended, or `None` if the topic is not ordered.

@@ -8,6 +8,7 @@
 pub(crate) mod grace;
 pub(super) mod saved;
 pub(crate) mod schedule;
+pub(super) mod stamp;
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 

@@ -4,7 +4,7 @@
 //! between the application's input and the operator (`mod.rs`). *Due work* is output that time triggers, such as a
 //! final window result. In an ordered topology it has a *stamp*, its position in the time order (`schedule.rs`).
 use super::TimedNode;
-use crate::engine::{ProcessError, ProcessResult, TaskGraph, mutants::is_stamp_not_committed};
+use crate::engine::{ProcessError, ProcessResult, Stamp, TaskGraph, mutants::is_stamp_not_committed};
 
 /// The state that an operator with a clock needs after a restart.
 #[doc(hidden)]
@@ -14,7 +14,7 @@ pub struct SavedClock {
     pub newest: i64,
     pub now: i64,
     /// The stamp of due work that has not finished.
-    pub stamp: Option<u128>,
+    pub stamp: Option<Stamp>,
     /// The emit position: all rows before the time `next` have been emitted, plus the first `rows` rows at that time.
     pub next: i64,
     pub rows: i64,
@@ -175,7 +175,7 @@ impl TaskGraph {
         for node in &self.timed {
             let clock = node.operator.clock();
             if let Some(scheduled) = &node.scheduled {
-                scheduled.current_stamp.set(0);
+                scheduled.current_stamp.take();
             }
             let lag_ms = if node.scheduled.is_some() { node.lag_ms } else { 0 };
             if clock.now().saturating_add(lag_ms).max(clock.newest.get()) <= limit {

@@ -1,23 +1,12 @@
 //! Decides when timers fire and windows emit their final results in a topology with ordered repartition.
 //!
-//! Such a topology gives each record a *stamp*, which is its position in the time order. The upper 64 bits of a stamp
-//! are a time. The lower 64 bits are a *tie-breaker*. A *lane* is a group of inputs whose records a task
-//! processes in stamp order.
-//!
-//! *Due work* is anything that time triggers, such as a timer. It also has a stamp, and is treated as one more input of
-//! a lane. Due work has a lower tie-breaker than any source record, so it precedes the records of the same time. The
-//! stamp of due work depends only on the operator and its rows, so it is the same after a restart.
+//! A *lane* is a group of inputs whose records a task processes in the order of their [`Stamp`]. *Due work* is anything
+//! that time triggers, such as a timer. It is treated as one more input of a lane. Its stamp depends only on the
+//! operator and its rows, so it is the same after a restart.
 use std::cell::Cell;
 
 use super::{HasTime, TimedNode};
-use crate::engine::{ProcessError, TaskGraph, mutants::is_injected};
-
-/// The tie-breaker of due work is, from the highest bit: 10 zero bits, 16 for the operator and 38 for the partition.
-const PARTITION_BITS: u32 = 38;
-
-fn time_of(stamp: u128) -> i64 {
-    i64::try_from(stamp >> 64).unwrap_or(i64::MAX)
-}
+use crate::engine::{ProcessError, Stamp, TaskGraph, mutants::is_injected};
 
 /// The scheduling state of an operator with due work.
 pub(crate) struct Scheduled {
@@ -30,7 +19,7 @@ pub(crate) struct Scheduled {
     released_by: Option<usize>,
     /// The stamp of the operator's last input. If that input created work whose due time has already passed, the work
     /// gets this stamp.
-    pub(super) current_stamp: Cell<u128>,
+    pub(super) current_stamp: Cell<Stamp>,
 }
 
 impl Scheduled {
@@ -41,13 +30,12 @@ impl Scheduled {
         upstream_async_operators: Vec<usize>,
         released_by: Option<usize>,
     ) -> Self {
-        let operator = u64::from(u16::try_from(rank + 1).unwrap_or(u16::MAX));
         Self {
             lane,
-            tie_breaker: (operator << PARTITION_BITS) | u64::from(partition.unsigned_abs()),
+            tie_breaker: Stamp::origin_of_due_work(rank, partition),
             upstream_async_operators,
             released_by,
-            current_stamp: Cell::new(0),
+            current_stamp: Cell::default(),
         }
     }
 }
@@ -58,24 +46,23 @@ impl TimedNode {
         self.operator.next_due().saturating_add(self.lag_ms)
     }
 
-    fn due_stamp(&self, scheduled: &Scheduled) -> u128 {
+    fn due_stamp(&self, scheduled: &Scheduled) -> Stamp {
         match self.due_time() {
-            i64::MAX => u128::MAX,
-            time => ((u128::from(time.max(0).unsigned_abs()) << 64) | u128::from(scheduled.tie_breaker))
-                .max(scheduled.current_stamp.get()),
+            i64::MAX => Stamp::MAX,
+            time => Stamp::new(time, scheduled.tie_breaker, 0).max(scheduled.current_stamp.get()),
         }
     }
 
     /// Returns the time that the operator's clock shows once all due work up to `stamp` has run. If the tie-breaker of
     /// `stamp` is lower than the operator's, the operator's work of that millisecond has not run yet.
-    fn time_at(&self, scheduled: &Scheduled, stamp: u128) -> i64 {
-        let precedes_operator = (stamp as u64) < scheduled.tie_breaker;
-        (time_of(stamp) - i64::from(precedes_operator)).saturating_sub(self.lag_ms)
+    fn time_at(&self, scheduled: &Scheduled, stamp: Stamp) -> i64 {
+        let precedes_operator = stamp.to_parts().1 < scheduled.tie_breaker;
+        (stamp.time() - i64::from(precedes_operator)).saturating_sub(self.lag_ms)
     }
 
-    fn enter(&self, scheduled: &Scheduled, stamp: u128) {
+    fn enter(&self, scheduled: &Scheduled, stamp: Stamp) {
         scheduled.current_stamp.set(stamp);
-        self.operator.clock().ordered_input_time.set(time_of(stamp));
+        self.operator.clock().ordered_input_time.set(stamp.time());
     }
 }
 
@@ -107,9 +94,9 @@ impl TaskGraph {
     fn first_due(
         &self,
         origin: InputOrigin,
-        limit: u128,
-    ) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
-        let mut first: Option<(u128, _, _)> = None;
+        limit: Stamp,
+    ) -> Result<Option<(Stamp, &TimedNode, &Scheduled)>, Box<ProcessError>> {
+        let mut first: Option<(Stamp, _, _)> = None;
         for (node, scheduled) in self.scheduled(origin) {
             let held = scheduled
                 .upstream_async_operators
@@ -136,7 +123,7 @@ impl TaskGraph {
     pub(crate) fn run_earliest_due_work(
         &self,
         origin: InputOrigin,
-        limit: u128,
+        limit: Stamp,
         has_time: HasTime<'_>,
     ) -> Result<bool, Box<ProcessError>> {
         let Some((stamp, node, scheduled)) = self.first_due(origin, limit)? else {
@@ -149,25 +136,25 @@ impl TaskGraph {
         let cx = &*self.context;
         node.operator.clock().advance(node.time_at(scheduled, stamp));
         cx.end_global_update();
-        cx.follow_stamp(time_of(stamp));
+        cx.follow_stamp(stamp.time());
         if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }
         let emit = || cx.in_punctuation(|| node.operator.emit_next(cx, has_time));
-        let result = cx.poll.with_own_stamp(|| cx.at_stream_time(time_of(stamp), emit));
+        let result = cx.poll.with_own_stamp(|| cx.at_stream_time(stamp.time(), emit));
         result.map(|()| true)
     }
 
     /// Returns a lower bound for the stamps of future due work.
-    pub(crate) fn next_due_stamp(&self, origin: InputOrigin) -> u128 {
+    pub(crate) fn next_due_stamp(&self, origin: InputOrigin) -> Stamp {
         let stamps = self
             .scheduled(origin)
             .map(|(node, scheduled)| node.due_stamp(scheduled));
-        stamps.min().unwrap_or(u128::MAX)
+        stamps.min().unwrap_or(Stamp::MAX)
     }
 
     /// Announces that the next record has this stamp. The due work that precedes it must have run.
-    pub(crate) fn announce_next_stamp(&self, origin: InputOrigin, stamp: u128) {
+    pub(crate) fn announce_next_stamp(&self, origin: InputOrigin, stamp: Stamp) {
         let is_direct =
             |scheduled: &Scheduled| matches!(origin, InputOrigin::Results(_)) || scheduled.released_by.is_none();
         for (node, scheduled) in self.scheduled(origin).filter(|(_, scheduled)| is_direct(scheduled)) {
@@ -188,21 +175,21 @@ impl TaskGraph {
     pub fn run_due(
         &self,
         lane: Option<usize>,
-        limit: u128,
+        limit: Stamp,
         has_time: &mut dyn FnMut() -> bool,
     ) -> Result<bool, Box<ProcessError>> {
         self.run_earliest_due_work(InputOrigin::Lane(lane), limit, has_time)
     }
 
     /// Returns whether [`run_due`](Self::run_due) would find work, and a lower bound for the stamps of the lane's work.
-    pub fn due_outlook(&self, lane: usize, limit: u128) -> Result<(bool, u128), Box<ProcessError>> {
+    pub fn due_outlook(&self, lane: usize, limit: Stamp) -> Result<(bool, Stamp), Box<ProcessError>> {
         let origin = InputOrigin::Lane(Some(lane));
         let is_due = self.first_due(origin, limit)?.is_some();
         Ok((is_due, self.next_due_stamp(origin)))
     }
 
     /// Announces the stamp of a lane's next record. [`run_due`](Self::run_due) must have returned `false` for it.
-    pub fn enter_stamp(&self, lane: usize, stamp: u128) {
+    pub fn enter_stamp(&self, lane: usize, stamp: Stamp) {
         self.announce_next_stamp(InputOrigin::Lane(Some(lane)), stamp);
     }
 

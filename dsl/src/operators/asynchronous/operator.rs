@@ -26,10 +26,11 @@ use super::{
 use crate::{
     engine::repeats,
     engine::{
-        AnyPort, DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
+        AnyPort, DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, Stamp,
+        TaskContext,
         calls::{CallRuntime, Notify},
         deadlines::Gate,
-        poll::{AsyncOperator, ForwardCause, Stamp},
+        poll::{AsyncOperator, ForwardCause, LaneStamp},
         port,
         receiver::handle_downstream_error,
         warnings::Throttle,
@@ -74,7 +75,7 @@ pub(super) struct Operator<K, V, W, S> {
     arrival_set_below_sequence: Cell<u64>,
     /// The stream time at which the last result was forwarded.
     released_time: Cell<i64>,
-    new_stamp_limit: Cell<u128>,
+    new_stamp_limit: Cell<Stamp>,
     fallback_warning: RefCell<Throttle>,
     /// The downstream timers and TTLs whose time advances with this operator's results.
     gate: Option<Gate>,
@@ -97,7 +98,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             is_bounded: Cell::new(false),
             arrival_set_below_sequence: Cell::new(0),
             released_time: Cell::new(-1),
-            new_stamp_limit: Cell::new(u128::MAX),
+            new_stamp_limit: Cell::new(Stamp::MAX),
             fallback_warning: RefCell::default(),
             gate: Gate::after(scope.context(), &name),
             buffer: RefCell::default(),
@@ -184,7 +185,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Ok(())
     }
 
-    fn stamp_of_arrival(&self, cx: &TaskContext) -> Stamp {
+    fn stamp_of_arrival(&self, cx: &TaskContext) -> LaneStamp {
         let (current, lane) = cx.collector().stamp(false);
         if !cx.poll.needs_new_stamp() {
             return (current, lane);
@@ -465,11 +466,11 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         self.queue.borrow().lower_bounds().map(|(timestamp, _)| timestamp)
     }
 
-    fn oldest_stamp(&self) -> Option<Stamp> {
+    fn oldest_stamp(&self) -> Option<LaneStamp> {
         self.queue.borrow().lower_bounds().map(|(_, stamp)| stamp)
     }
 
-    fn limit_new_stamps(&self, limit: u128) {
+    fn limit_new_stamps(&self, limit: Stamp) {
         self.new_stamp_limit.set(limit);
     }
 

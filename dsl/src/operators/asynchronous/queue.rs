@@ -8,7 +8,7 @@ use std::{
 use rustc_hash::FxHashMap;
 
 use super::{CallError, CallOrder, row::HeldRecord};
-use crate::engine::{ProcessError, poll::Stamp};
+use crate::engine::{ProcessError, poll::LaneStamp};
 
 /// The serialized state of a key, or `None` if it has no state.
 pub(super) type StateBytes = Option<Vec<u8>>;
@@ -78,7 +78,7 @@ pub(super) struct Queue<W> {
     /// Under [`CallOrder::Key`], the records with an outcome.
     finished: VecDeque<u64>,
     timestamps: SlidingMinimum<i64>,
-    stamps: SlidingMinimum<Stamp>,
+    stamps: SlidingMinimum<LaneStamp>,
 }
 
 impl<W> Queue<W> {
@@ -237,7 +237,7 @@ impl<W> Queue<W> {
 
     /// Returns lower bounds for the timestamps and the stamps (positions in an ordered repartition) of the held
     /// records.
-    pub(super) fn lower_bounds(&self) -> Option<(i64, Stamp)> {
+    pub(super) fn lower_bounds(&self) -> Option<(i64, LaneStamp)> {
         self.timestamps.get().zip(self.stamps.get())
     }
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use millstream_state::{Headers, RecordContext, SourceRecord};
 
-use crate::engine::poll::Stamp;
+use crate::engine::{Stamp, poll::LaneStamp};
 
 const VERSION: u8 = 0;
 const NULL: u32 = u32::MAX;
@@ -24,7 +24,7 @@ pub(super) struct HeldRecord {
     pub(super) input: SourceRecord,
     pub(super) context: RecordContext,
     pub(super) stream_time: i64,
-    pub(super) stamp: Stamp,
+    pub(super) stamp: LaneStamp,
     /// The last part of the call ID.
     pub(super) number: u64,
 }
@@ -58,7 +58,7 @@ impl HeldRecord {
         out.push(VERSION);
         out.extend(context.timestamp.to_be_bytes());
         out.extend(self.stream_time.to_be_bytes());
-        out.extend(self.stamp.0.to_be_bytes());
+        out.extend(self.stamp.0.to_bits().to_be_bytes());
         out.extend((self.stamp.1 as u32).to_be_bytes());
         out.extend(context.partition.to_be_bytes());
         out.extend(context.offset.to_be_bytes());
@@ -84,7 +84,7 @@ impl HeldRecord {
         let timestamp = i64::from_be_bytes(reader.fixed()?);
         let stream_time = i64::from_be_bytes(reader.fixed()?);
         let stamp = (
-            u128::from_be_bytes(reader.fixed()?),
+            Stamp::from_bits(u128::from_be_bytes(reader.fixed()?)),
             u32::from_be_bytes(reader.fixed()?) as usize,
         );
         let partition = i32::from_be_bytes(reader.fixed()?);
@@ -192,7 +192,7 @@ mod tests {
                 input: input.clone(),
                 context,
                 stream_time: 4,
-                stamp: (5, 6),
+                stamp: (Stamp::from_bits(5), 6),
                 number: 7,
             };
             let row = encoded(&held);
