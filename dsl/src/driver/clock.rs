@@ -10,7 +10,7 @@ use std::{
 
 use super::queues::QueuedRecord;
 use crate::{
-    engine::{SourceIndex, Stamp, TaskGraph, TopicRef},
+    engine::{DueUntil, ProcessError, SourceIndex, Stamp, TaskGraph, TopicRef},
     topology::Topology,
 };
 
@@ -76,10 +76,25 @@ impl DriverClock {
         self.held.borrow_mut().insert(position, (source, record));
     }
 
-    /// Returns the stamp of the next held record, and the lanes whose due work up to that stamp precedes it.
-    pub(super) fn peek(&self) -> Option<(Stamp, &[usize])> {
-        let next = *self.held.borrow().first_key_value()?.0;
-        Some((next.stamp, &self.lanes[..next.lanes]))
+    /// Runs the earliest due work that precedes the next record, and returns true. Otherwise enters that record's stamp.
+    /// Held records precede the record that is being piped into the lane `piped`.
+    pub(super) fn run_due_or_enter(&self, graph: &TaskGraph, piped: Option<usize>) -> Result<bool, Box<ProcessError>> {
+        let step = |lane, limit, reader: Option<usize>| {
+            let record = reader.map(|reader| (limit, reader));
+            graph.run_due_or_enter(Some(DueUntil { lane, limit }), record, &mut || true)
+        };
+        let held = self.held.borrow();
+        let Some((next, (source, _))) = held.first_key_value() else {
+            return step(None, self.stamp(), piped);
+        };
+        let lanes = &self.lanes[..next.lanes];
+        for lane in lanes {
+            let reader = self.lane(*source).filter(|_| Some(lane) == lanes.last());
+            if step(Some(*lane), next.stamp, reader)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) fn pop(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
@@ -87,7 +102,7 @@ impl DriverClock {
     }
 
     /// Returns the stamp of the last event.
-    pub(super) fn stamp(&self) -> Stamp {
+    fn stamp(&self) -> Stamp {
         match self.time.get() {
             ..0 => Stamp::default(),
             time => Stamp::new(time, Stamp::origin(EVENT_TOPIC, 0), self.events.get()),

@@ -19,10 +19,7 @@ use super::{
     queues::{PipedRecord, QueuedRecord, SourceQueue, wait_order_of},
 };
 use crate::{
-    engine::{
-        Collector, GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, Stamp, TaskEnvironment, TaskGraph,
-        heap::TimeHeap,
-    },
+    engine::{GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
     topology::Topology,
     window::whole_millis,
 };
@@ -217,7 +214,7 @@ impl Core {
 
     fn pipe_inner(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
         if self.graph.is_global(source) || self.needs_no_queue() {
-            self.process_unqueued(source, record, None)?;
+            self.process_unqueued(source, record, false)?;
         } else {
             let mut queued = QueuedRecord::default();
             queued.set(&record);
@@ -228,9 +225,14 @@ impl Core {
 
     /// Processes the queued records and the work that is due, each with all its downstream effects.
     fn run_ready_work(&self) -> Result<()> {
-        let Some(clock) = &self.clock else {
-            return self.process_ready_records();
-        };
+        match &self.clock {
+            Some(clock) => self.run_in_order(clock, None),
+            None => self.process_ready_records(),
+        }
+    }
+
+    /// Runs all work up to the last event. If that event is a record of the lane `piped`, finally enters its stamp.
+    fn run_in_order(&self, clock: &DriverClock, piped: Option<usize>) -> Result<()> {
         loop {
             while let Some((source, record)) = self.capture.take_next_looped_back() {
                 match self.graph.is_global(source) {
@@ -238,10 +240,10 @@ impl Core {
                     false => clock.hold(source, record),
                 }
             }
-            if self.run_due_work(clock)? {
+            if clock.run_due_or_enter(&self.graph, piped)? {
                 self.commit()?;
             } else if let Some((source, record)) = clock.pop() {
-                self.process_unqueued(source, PipedRecord::from_queued(&record), Some(record.stamp))?;
+                self.process_unqueued(source, PipedRecord::from_queued(&record), true)?;
                 self.capture.recycle(record);
             } else {
                 return Ok(());
@@ -249,37 +251,19 @@ impl Core {
         }
     }
 
-    /// Runs the earliest due work that precedes the next held record. Returns false if there is none.
-    fn run_due_work(&self, clock: &DriverClock) -> Result<bool> {
-        let Some((stamp, lanes)) = clock.peek() else {
-            return Ok(self.graph.run_due(None, clock.stamp(), &mut || true)?);
-        };
-        for lane in lanes {
-            if self.graph.run_due(Some(*lane), stamp, &mut || true)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Processes one record. In an ordered topology, a looped-back record has a `stamp`, the position in the time order
-    /// of the event that caused it. A piped record has none, and advances the clock instead.
-    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<Stamp>) -> Result<()> {
-        if let Some(clock) = &self.clock
+    /// Processes one record. In an ordered topology, a looped-back record has the stamp of the event that caused it.
+    /// A piped record has none, and advances the clock instead.
+    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, has_stamp: bool) -> Result<()> {
+        if let Some(clock) = self.clock.as_ref().filter(|_| !has_stamp)
             && let Some(lane) = clock.lane(source)
         {
-            if stamp.is_none() {
-                clock.advance(timestamp);
-                self.run_ready_work()?;
-            }
-            let stamp = stamp.unwrap_or(clock.stamp());
-            self.graph.enter_stamp(lane, stamp);
-            self.capture.set_stamp((stamp, lane));
+            clock.advance(timestamp);
+            self.run_in_order(clock, Some(lane))?;
         }
         Ok(self.graph.process(source, raw, timestamp)?)
     }
 
-    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, stamp: Option<Stamp>) -> Result<()> {
+    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, has_stamp: bool) -> Result<()> {
         let (offset, partition_time) = {
             let mut inputs = self.inputs.borrow_mut();
             let queue = &mut inputs.sources[source.0 as usize];
@@ -290,7 +274,7 @@ impl Core {
             if timestamp > partition_time {
                 self.inputs.borrow_mut().sources[source.0 as usize].partition_time = timestamp;
             }
-            self.process(source, raw, timestamp, stamp)
+            self.process(source, raw, timestamp, has_stamp)
         })?;
         self.after_step()
     }
@@ -341,7 +325,7 @@ impl Core {
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
-            return self.process_unqueued(source, PipedRecord::from_queued(&record), None);
+            return self.process_unqueued(source, PipedRecord::from_queued(&record), false);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -402,7 +386,7 @@ impl Core {
             };
             self.update_head(source)?;
             if timestamp != SKIPPED_TIMESTAMP {
-                with_raw(&record, |raw| self.process(source, raw, timestamp, None))?;
+                with_raw(&record, |raw| self.process(source, raw, timestamp, false))?;
             }
             self.after_step()?;
             self.loop_back()?;
@@ -472,7 +456,7 @@ impl Core {
         while self.needs_no_queue()
             && let Some((source, record)) = self.capture.take_sole_looped_back()
         {
-            self.process_unqueued(source, PipedRecord::from_queued(&record), None)?;
+            self.process_unqueued(source, PipedRecord::from_queued(&record), false)?;
             self.capture.recycle(record);
         }
         while let Some((source, record)) = self.capture.take_next_looped_back() {

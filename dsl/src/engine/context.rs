@@ -123,6 +123,7 @@ impl TaskContext {
         self.wall_clock_ms.get()
     }
     /// Returns the output collector.
+    #[inline]
     pub fn collector(&self) -> &dyn Collector {
         &*self.collector
     }

@@ -84,6 +84,6 @@ pub use self::{
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
     source::{SourceFactory, SourcePort},
     source_errors::SourceErrors,
-    time::{Timing, grace::ExpiredResults, saved::SavedClock, stamp::Stamp},
+    time::{Timing, grace::ExpiredResults, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
     versions::CompleteUntil,
 };

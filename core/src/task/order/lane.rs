@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{InputOrder, Stamp, buffer_failed, stamp::WriterId};
 use crate::{
-    dsl::engine::{TaskGraph, mutants::is_injected as is_injected_in_operators},
+    dsl::engine::{DueUntil, TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
@@ -90,11 +90,17 @@ impl Lane {
         Self {
             number,
             inputs,
-            has_due_work: graph.has_schedule(Some(number)),
+            has_due_work: graph.has_schedule(number),
             promise: Stamp::default(),
             idle_time: -1,
             blocked: None,
         }
+    }
+
+    #[inline]
+    pub(super) fn due_until(&self, limit: impl FnOnce() -> Stamp) -> Option<DueUntil> {
+        let lane = Some(self.number);
+        self.has_due_work.then(|| DueUntil { lane, limit: limit() })
     }
 
     #[inline]

@@ -170,31 +170,19 @@ impl Task {
             // batch only if the task has a record. Due work must also run in a task that has no record.
             while done < max || lane.has_due_work {
                 let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
-                let limit = lane
-                    .has_due_work
-                    .then(|| order.clock_limit(lane, &outlook, &self.inputs));
-                if let Some(limit) = limit {
-                    let has_run = self
-                        .graph
-                        .run_due(Some(lane.number), limit, &mut || should_continue(&self.graph));
-                    if has_run.map_err(|e| failure(*e, &self.name))? {
-                        self.dirty = true;
-                        match should_continue(&self.graph) {
-                            true => continue,
-                            false => break 'lanes,
-                        }
-                    }
-                }
-                if done >= max || !outlook.may_proceed(order.slack_ms) {
+                let (graph, head) = (&self.graph, outlook.head);
+                let due = lane.due_until(|| order.clock_limit(lane, &outlook, &self.inputs));
+                let record = (done < max && outlook.may_proceed(order.slack_ms)).then_some((head.stamp, lane.number));
+                let has_run = graph.run_due_or_enter(due, record, &mut || should_continue(graph));
+                let has_run = has_run.map_err(|e| failure(*e, &self.name))?;
+                if !has_run && record.is_none() {
                     break;
                 }
-                if let Some(limit) = limit {
-                    self.graph.enter_stamp(lane.number, limit);
-                }
-                let (stamp, input) = (outlook.head.stamp, &mut self.inputs[lane.inputs[outlook.head.input]]);
-                order.collector.stamper.current.set((lane.number, stamp));
                 self.dirty = true;
-                done += usize::from(lane::process(input, stamp, order.slack_ms, &self.graph, &self.name)?);
+                if !has_run {
+                    let input = &mut self.inputs[lane.inputs[head.input]];
+                    done += usize::from(lane::process(input, head.stamp, order.slack_ms, graph, &self.name)?);
+                }
                 if !should_continue(&self.graph) {
                     break 'lanes;
                 }

@@ -191,11 +191,11 @@ impl ReplayTask {
         let head = outlook.may_proceed(0).then_some(outlook.head);
         let next = head.map_or(round.limit, |head| head.stamp);
         let tick = self.next_tick(round).filter(|tick| *tick <= next);
-        if lane.has_due_work {
-            let has_run = graph.run_due(Some(lane.number), tick.unwrap_or(next), &mut || !graph.is_full());
-            if has_run.map_err(|e| self.failure(*e))? {
-                return Ok(true);
-            }
+        let due = lane.due_until(|| tick.unwrap_or(next));
+        let record = (head.is_some() && tick.is_none()).then_some((next, lane.number));
+        let has_run = graph.run_due_or_enter(due, record, &mut || !graph.is_full());
+        if has_run.map_err(|e| self.failure(*e))? {
+            return Ok(true);
         }
         if let Some(tick) = tick {
             let (current, _) = self.collector.stamp(false);
@@ -206,11 +206,6 @@ impl ReplayTask {
             return Ok(true);
         }
         let Some(head) = head else { return Ok(false) };
-        if lane.has_due_work {
-            graph.enter_stamp(lane.number, head.stamp);
-        }
-        graph.follow_stamp(head.stamp.time());
-        self.collector.set_stamp((head.stamp, lane.number));
         let input = &mut self.inputs[lane.inputs[head.input]];
         // The error of a punctuation that follows the record has no offset.
         lane::process(input, head.stamp, 0, graph, &self.name)

@@ -66,6 +66,15 @@ impl TimedNode {
     }
 }
 
+/// Selects the due work that may run.
+#[derive(Clone, Copy)]
+pub struct DueUntil {
+    /// `None` selects all lanes.
+    pub lane: Option<usize>,
+    /// No future record may have a lower stamp.
+    pub limit: Stamp,
+}
+
 /// Selects operators by the source of their input.
 #[derive(Clone, Copy)]
 pub(crate) enum InputOrigin {
@@ -166,36 +175,50 @@ impl TaskGraph {
 #[doc(hidden)]
 impl TaskGraph {
     /// Whether any operator of the lane is scheduled by stamp.
-    pub fn has_schedule(&self, lane: Option<usize>) -> bool {
-        self.scheduled(InputOrigin::Lane(lane)).next().is_some()
+    pub fn has_schedule(&self, lane: usize) -> bool {
+        self.scheduled(InputOrigin::Lane(Some(lane))).next().is_some()
     }
 
-    /// Runs the earliest due work of a lane while `has_time` returns true. No future record may have a stamp below
-    /// `limit`. Returns `false` if nothing is due up to that stamp.
-    pub fn run_due(
-        &self,
-        lane: Option<usize>,
-        limit: Stamp,
-        has_time: &mut dyn FnMut() -> bool,
-    ) -> Result<bool, Box<ProcessError>> {
-        self.run_earliest_due_work(InputOrigin::Lane(lane), limit, has_time)
-    }
-
-    /// Returns whether [`run_due`](Self::run_due) would find work, and a lower bound for the stamps of the lane's work.
+    /// Returns whether work is due up to `limit`, and a lower bound for the stamps of the lane's work.
     pub fn due_outlook(&self, lane: usize, limit: Stamp) -> Result<(bool, Stamp), Box<ProcessError>> {
         let origin = InputOrigin::Lane(Some(lane));
         let is_due = self.first_due(origin, limit)?.is_some();
         Ok((is_due, self.next_due_stamp(origin)))
     }
 
-    /// Announces the stamp of a lane's next record. [`run_due`](Self::run_due) must have returned `false` for it.
-    pub fn enter_stamp(&self, lane: usize, stamp: Stamp) {
-        self.announce_next_stamp(InputOrigin::Lane(Some(lane)), stamp);
-    }
-
     /// Returns a lower bound for the time of the task's next due work, or `None` if it has none.
     pub fn next_due_time(&self) -> Option<i64> {
         let times = self.scheduled(InputOrigin::Lane(None)).map(|(node, _)| node.due_time());
         times.min().filter(|time| *time < i64::MAX)
+    }
+}
+
+impl TaskGraph {
+    /// Takes one step in stamp order: due work, then a record.
+    ///
+    /// If work is due, runs the earliest while `has_time` returns true, and returns true. The caller must then choose
+    /// its next record again. Otherwise enters the stamp and the lane of `record`, which the caller must process next.
+    /// `due` may be `None` for a lane without a schedule.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn run_due_or_enter(
+        &self,
+        due: Option<DueUntil>,
+        record: Option<(Stamp, usize)>,
+        has_time: HasTime<'_>,
+    ) -> Result<bool, Box<ProcessError>> {
+        if let Some(DueUntil { lane, limit }) = due {
+            if self.run_earliest_due_work(InputOrigin::Lane(lane), limit, has_time)? {
+                return Ok(true);
+            }
+            if let Some((_, lane)) = record {
+                self.announce_next_stamp(InputOrigin::Lane(Some(lane)), limit);
+            }
+        }
+        if let Some((stamp, lane)) = record {
+            self.context.follow_stamp(stamp.time());
+            self.context.collector().set_stamp((stamp, lane));
+        }
+        Ok(false)
     }
 }
