@@ -64,7 +64,7 @@ impl<'a> Globals<'a> {
         let mut record = row.record();
         record.offset = *offset;
         self.graph.set_partition(row.partition());
-        self.graph.follow_stamp(row.stamp().time());
+        self.graph.context().follow_stamp(row.stamp().time());
         let processed = self
             .graph
             .process_next(SourceIndex(source.unwrap_or(0) as u32), &mut record, *time);

@@ -134,7 +134,7 @@ impl Source {
                 }
                 Ok(false) => break,
                 Err(InputError::BadRow(error)) => {
-                    let decision = reader.graph.reject_row(&self.topic, error.message());
+                    let decision = reader.graph.context().reject_row(&self.topic, error.message());
                     decision.map_err(|_| error)?;
                     progress.skipped.fetch_add(1, Relaxed);
                 }

@@ -147,7 +147,7 @@ impl<'a> Worker<'a> {
         }
         let status = TaskStatus {
             due: task.next_due_time(),
-            open_stage: graph.pending_results().map_or(u32::MAX, |(_, stage)| stage),
+            open_stage: graph.clocks().pending_results().map_or(u32::MAX, |(_, stage)| stage),
             dropped: graph.dropped_by_reason(),
             left_out: collector.left_out.get(),
             reloaded_rows: graph.state().reloaded_rows(),
@@ -194,7 +194,9 @@ impl<'a> Worker<'a> {
         match &self.resources.calls {
             Some(calls) => {
                 let thread = thread::current();
-                graph.connect_calls(calls, &(Arc::new(move || thread.unpark()) as Notify), true);
+                graph
+                    .calls()
+                    .connect(calls, &(Arc::new(move || thread.unpark()) as Notify), true);
                 Ok(())
             }
             None if graph.has_async() => Err(invalid(

@@ -35,7 +35,7 @@ impl Task {
     /// Connects the async operators of a task that was just opened.
     pub fn start_calls(&mut self, runtime: &CallRuntime, notify: Notify, exactly_once: bool) {
         self.graph.defer_deletions(!exactly_once);
-        self.graph.connect_calls(runtime, &notify, true);
+        self.graph.calls().connect(runtime, &notify, true);
         let committed_count = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
         if let Some(HeldCount { records, .. }) = committed_count.filter(|_| !self.graph.has_async()) {
             let task = &*self.name;
@@ -50,7 +50,7 @@ impl Task {
     }
 
     pub(super) fn held_count(&self) -> Option<HeldCount> {
-        let (records, subtopology) = (self.graph.held_records() as u64, self.id().subtopology as u16);
+        let (records, subtopology) = (self.graph.calls().held_records() as u64, self.id().subtopology as u16);
         (records > 0).then_some(HeldCount { records, subtopology })
     }
 

@@ -78,7 +78,10 @@ fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<
         id.rsplit_once('/')
             .is_some_and(|(name, suffix)| *name == *store.name && suffix != "deadlines")
     };
-    graph.saved_clocks().filter(move |(id, _)| belongs_to_store(id))
+    graph
+        .clocks()
+        .saved_clocks()
+        .filter(move |(id, _)| belongs_to_store(id))
 }
 
 fn encode<'a>(rewound: Option<i64>, clocks: impl Iterator<Item = (&'a str, SavedClock)>) -> Vec<u8> {
@@ -157,8 +160,11 @@ pub(super) fn clock_error(verb: &str, error: StateError) -> Error {
 
 /// Returns the clocks for the offset metadata.
 pub(super) fn save(graph: &TaskGraph) -> Clocks {
-    let mut clocks = Clocks::at(graph.advanced_stream_time());
-    graph.saved_clocks().for_each(|(id, clock)| clocks.insert(id, clock));
+    let mut clocks = Clocks::at(graph.clocks().advanced_stream_time());
+    graph
+        .clocks()
+        .saved_clocks()
+        .for_each(|(id, clock)| clocks.insert(id, clock));
     clocks
 }
 
@@ -178,20 +184,22 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &OperatorV
     graph.restore_marks(&committed.named, &source_times);
     let logged = log.clocks(inputs.iter().find_map(|input| input.metadata().work.rewound));
     let may_be_stale = inputs.iter().any(is_committed_without_clocks);
-    graph.restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {
-        let clock = match logged.get(&hash32(id.as_bytes())) {
-            Some(&logged) => {
-                let next = estimate.next;
-                later_clock(committed.clocks.get(id, SavedClock { next, ..logged }), logged)
+    graph
+        .clocks()
+        .restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {
+            let clock = match logged.get(&hash32(id.as_bytes())) {
+                Some(&logged) => {
+                    let next = estimate.next;
+                    later_clock(committed.clocks.get(id, SavedClock { next, ..logged }), logged)
+                }
+                None => committed.clocks.get(id, estimate),
+            };
+            if may_be_stale {
+                later_clock(clock, estimate)
+            } else {
+                clock
             }
-            None => committed.clocks.get(id, estimate),
-        };
-        if may_be_stale {
-            later_clock(clock, estimate)
-        } else {
-            clock
-        }
-    });
+        });
 }
 
 /// Returns whether the offset was committed by a program that processes records without saving clocks. Kafka Streams

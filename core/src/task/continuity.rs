@@ -225,7 +225,9 @@ impl Task {
         }
         if log.origin == Origin::Recreated {
             self.logs.wants_commit = true;
-            self.graph.restart_log(&input.partition.topic, log.id.map(LogId::bits));
+            self.graph
+                .calls()
+                .restart_log(&input.partition.topic, log.id.map(LogId::bits));
         }
         if log.id.is_none() && fetched_id.is_some() {
             input.log.id = fetched_id;
@@ -247,7 +249,9 @@ impl Task {
         if let Some(input) = self.inputs.get_mut(index) {
             input.log.accept_recreation(&input.partition)?;
             input.log.former_id = std::mem::replace(&mut input.log.id, id);
-            self.graph.restart_log(&input.partition.topic, id.map(LogId::bits));
+            self.graph
+                .calls()
+                .restart_log(&input.partition.topic, id.map(LogId::bits));
             self.reposition(index, 0, None);
             self.recommit(|_| true);
         }
@@ -288,7 +292,7 @@ impl Task {
         // Keep the leader epoch of the old position. It is an upper bound for the epoch of the record before `end`,
         // which is enough to detect a further truncation.
         let epoch = input.log.epoch_at(position);
-        self.graph.restart_log(&input.partition.topic, None);
+        self.graph.calls().restart_log(&input.partition.topic, None);
         self.reposition(index, end, epoch);
         Ok(())
     }
@@ -357,7 +361,7 @@ impl Task {
         };
         warn_resuming(&input.partition, &message, next);
         if next < position {
-            self.graph.restart_log(&input.partition.topic, None);
+            self.graph.calls().restart_log(&input.partition.topic, None);
         }
         self.reposition(index, next, None);
         Ok(())

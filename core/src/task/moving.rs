@@ -153,7 +153,7 @@ impl Task {
     /// Returns the newest timestamp and the time of each clock in the offset metadata of another task that is moving.
     pub fn clocks_in(&self, metadata: &str) -> Vec<[i64; 2]> {
         let (committed, newest, now) = (OffsetMetadata::decode(metadata).operators.clocks, -1, -1);
-        let clocks = self.graph.saved_clocks();
+        let clocks = self.graph.clocks().saved_clocks();
         let clocks = clocks.map(|(id, own)| committed.get(id, SavedClock { newest, now, ..own }));
         clocks.map(|clock| [clock.newest, clock.now]).collect()
     }

@@ -23,11 +23,11 @@ impl Task {
             return Ok((0, None));
         }
         let mut should_continue = |graph: &TaskGraph| should_continue(graph) && !graph.is_emitting();
-        let must_wait = |graph: &TaskGraph| graph.is_full() || graph.awaited_version().is_some();
+        let must_wait = |graph: &TaskGraph| graph.calls().is_full() || graph.context().awaited_version().is_some();
         // Only a task with async operators or versioned global tables can have to wait. `process_while` is compiled
         // twice, so that other tasks do not pay for `must_wait` after each record.
-        match self.graph.has_async() || self.graph.waits_for_versions() {
-            true if must_wait(&self.graph) || self.graph.has_stale_versions() => Ok((0, None)),
+        match self.graph.has_async() || self.graph.context().waits_for_versions() {
+            true if must_wait(&self.graph) || self.graph.context().has_stale_versions() => Ok((0, None)),
             true => self.process_while(max, now, |graph| should_continue(graph) && !must_wait(graph)),
             false => self.process_while(max, now, should_continue),
         }

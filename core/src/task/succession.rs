@@ -15,7 +15,7 @@ use super::{
 use crate::{
     cluster::OffsetToCommit,
     dsl::{
-        engine::TaskGraph,
+        engine::Marks,
         topology::growth::{CoupledClock, Growth, Obstacle},
     },
 };
@@ -65,7 +65,7 @@ impl<'a> Succession<'a> {
                 || (self.growth.rehashes && metadata.table.is_some_and(|table| table.in_source))
         };
         let marks = self.tasks.values().map(|task| &task.named[..]);
-        match self.all_metadata().any(is_unfinished) || !TaskGraph::are_migrated(marks) {
+        match self.all_metadata().any(is_unfinished) || !Marks::are_migrated(marks) {
             true => Err(Obstacle::UNFINISHED),
             false => Ok(()),
         }
@@ -80,7 +80,7 @@ impl<'a> Succession<'a> {
     fn operators(&self, emitting_stores: &[&str]) -> OperatorValues {
         let mut named: BTreeMap<String, i64> = BTreeMap::new();
         for (name, value) in self.tasks.values().flat_map(|task| &task.named) {
-            let max_or_min = if TaskGraph::is_mark(name) { i64::max } else { i64::min };
+            let max_or_min = if Marks::is_mark(name) { i64::max } else { i64::min };
             let known = named.entry(name.clone()).or_insert(*value);
             *known = max_or_min(*known, *value);
         }
@@ -89,7 +89,7 @@ impl<'a> Succession<'a> {
                 |(n, task): (&i32, &OperatorValues)| Some((*n, CommittedMetadata::value_of(&task.named, store)?));
             let positions: Vec<_> = self.tasks.iter().filter_map(position).collect();
             if positions.iter().map(|(_, time)| time).collect::<BTreeSet<_>>().len() > 1 {
-                named.extend(TaskGraph::inherited_positions(store, self.growth.old, &positions));
+                named.extend(Marks::inherited_positions(store, self.growth.old, &positions));
             }
         }
         OperatorValues {

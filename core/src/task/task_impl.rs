@@ -245,7 +245,7 @@ impl Task {
 /// Adds context to an error after the broker rejected a timestamp. The write may have come from a record cache, long
 /// after its input was processed.
 pub fn with_rejected_timestamp(error: Error, task: Option<&Task>) -> Error {
-    let jump = task.and_then(|task| task.graph().last_time_jump());
+    let jump = task.and_then(|task| task.graph().context().last_time_jump());
     let cause = jump.map(|jump| format!(" after {jump}")).unwrap_or_default();
     let context = format!("the broker rejected a timestamp (INVALID_TIMESTAMP){cause}");
     error.after(&context).advised(INVALID_TIMESTAMP)

@@ -132,7 +132,7 @@ impl Task {
         self.time.rewound = Some(to);
         let has_applied_rewind =
             |(_, metadata): &(i64, String)| OffsetMetadata::decode(metadata).work.rewound == Some(to);
-        let from = self.graph().highest_time();
+        let from = self.graph().clocks().highest_time();
         if from <= wall_ms.saturating_add(CLOCK_SKEW_MS) {
             return Ok(());
         }
@@ -149,7 +149,10 @@ impl Task {
             );
             return Ok(());
         }
-        self.graph().rewind_time(wall_ms, to).map_err(|e| self.failure(*e))?;
+        self.graph()
+            .clocks()
+            .rewind_time(wall_ms, to)
+            .map_err(|e| self.failure(*e))?;
         for input in self.inputs.iter_mut().filter(|input| input.partition_time > wall_ms) {
             input.partition_time = to;
         }
@@ -163,7 +166,7 @@ impl Task {
     }
 
     fn pending_output(&self) -> Option<Pending> {
-        let (is_due, open_stage) = self.graph().pending_results()?;
+        let (is_due, open_stage) = self.graph().clocks().pending_results()?;
         Some(Pending { is_due, open_stage })
     }
 
@@ -175,7 +178,11 @@ impl Task {
         }
         // Report no due time after `rewind_stream_time`. The highest timestamp seen is then still in the future, and
         // `until_caught_up` must not wait for the task's time to reach it.
-        let due = self.graph().next_due_time().filter(|_| !self.time.is_rewound());
+        let due = self
+            .graph()
+            .clocks()
+            .next_due_time()
+            .filter(|_| !self.time.is_rewound());
         // A task that did no work may not recommit its offsets, so the old due time may remain in their metadata.
         let previous_due = self.time.reported_due.filter(|_| !self.is_dirty());
         self.time.reported_due = due.into_iter().chain(previous_due).min();
@@ -196,7 +203,7 @@ impl Task {
             .ends
             .as_ref()
             .is_some_and(|ends| (0..ENDS_VALID_MS).contains(&wall_ms.saturating_sub(ends.wall_ms)));
-        let is_wanted = !is_waiting && inputs().any(Input::lag_is_zero) && self.graph().is_behind(time);
+        let is_wanted = !is_waiting && inputs().any(Input::lag_is_zero) && self.graph().clocks().is_behind(time);
         is_wanted.then(|| inputs().map(|input| input.partition.clone()).collect())
     }
 
@@ -217,13 +224,13 @@ impl Task {
         self.advance_idle_time();
         let latest = wall_ms.saturating_sub(self.time.delay_ms.unwrap_or(0));
         let times: Vec<i64> = self.time.sources.iter().map(|time| latest.min(*time)).collect();
-        let worked = self.graph().advance_time(&times, finished, &mut has_time);
+        let worked = self.graph().clocks().advance_time(&times, finished, &mut has_time);
         let is_awaited = finished > 0 || self.time.reported.is_some_and(|pending| pending.is_due);
         // `until_caught_up` waits for the committed due time. After that time, commit even if no work was due.
         let has_passed = self
             .time
             .reported_due
-            .is_some_and(|reported| self.graph().next_due_time().is_none_or(|due| due > reported));
+            .is_some_and(|reported| self.graph().clocks().next_due_time().is_none_or(|due| due > reported));
         if worked.map_err(|e| self.failure(*e))?
             || has_passed
             || (is_awaited && self.time.reported != self.pending_output())

@@ -21,7 +21,7 @@ impl TaskTimers {
 impl Task {
     /// Prepares a task that was just opened.
     pub fn start_timers(&mut self, collector: &Rc<TaskCollector>) {
-        self.graph.pace_timers();
+        self.graph.deadlines().pace_timers();
         self.timers.collector = collector.holds_changes().then(|| collector.clone());
     }
 
@@ -47,12 +47,12 @@ impl Task {
 
     /// Starts the wall-clock timers once the input backlog is processed, because its records may cancel overdue timers.
     pub fn resume_timers(&mut self, consumer: &mut dyn Consumer) {
-        if !self.graph.wall_clock_timers_wait() {
+        if !self.graph.deadlines().wall_clock_timers_wait() {
             return;
         }
         // The lookup blocks, so it is done once, and only if a timer is pending. If it fails, the timers wait until the
         // task has no lag.
-        if self.timers.ends.is_none() && self.graph.has_wall_clock_timers() {
+        if self.timers.ends.is_none() && self.graph.deadlines().has_wall_clock_timers() {
             let ends = self
                 .inputs
                 .iter()
@@ -65,7 +65,7 @@ impl Task {
             _ => input.lag_is_zero() && input.unprocessed_count() == 0,
         });
         if is_done {
-            self.graph.resume_wall_clock_timers();
+            self.graph.deadlines().resume_wall_clock_timers(self.graph.calls());
         }
     }
 }

@@ -30,7 +30,7 @@ impl Calls {
             let notify: Notify = Arc::new(move || thread.unpark());
             let executor = Stepped::new(notify.clone());
             let runtime = CallRuntime::new(executor.spawner());
-            graph.connect_calls(&runtime, &notify, false);
+            graph.calls().connect(&runtime, &notify, false);
             Self {
                 executor,
                 runtime,
@@ -64,7 +64,7 @@ impl Calls {
                 polls = 0;
                 continue;
             }
-            let Some(next) = self.executor.next_run().filter(|_| graph.held_records() > 0) else {
+            let Some(next) = self.executor.next_run().filter(|_| graph.calls().held_records() > 0) else {
                 return Ok(());
             };
             let wait = next.saturating_sub(self.now.get());
@@ -104,6 +104,6 @@ impl TopologyTestDriver {
     /// ```
     pub fn poll_calls(&self) -> Result<usize> {
         self.advance_wall_clock(Duration::ZERO)?;
-        Ok(self.core.graph.held_records())
+        Ok(self.core.graph.calls().held_records())
     }
 }

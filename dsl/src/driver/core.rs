@@ -310,13 +310,16 @@ impl Core {
         let result = self.run_ready_work().and_then(|()| {
             // Each async operator needs one extra pass. A pass can close windows upstream of the operator. Time
             // advances downstream of it only in the next pass, after the operator has forwarded those results.
-            let passes = |stages| std::iter::repeat_n(stages, self.graph.async_operators.len() + 1);
-            (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
-                self.graph
-                    .advance_stages(stages, &times, finished_stages, &mut || true)?;
-                self.commit()?;
-                self.run_ready_work()
-            })
+            let passes = |stages| std::iter::repeat_n(stages, self.graph.calls.nodes().len() + 1);
+            (1..=self.graph.clocks().stages())
+                .flat_map(passes)
+                .try_for_each(|stages| {
+                    self.graph
+                        .clocks()
+                        .advance_stages(stages, &times, finished_stages, &mut || true)?;
+                    self.commit()?;
+                    self.run_ready_work()
+                })
         });
         self.is_draining.set(false);
         result.inspect_err(|_| self.capture.abort_step())

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::{TaskContext, TaskGraph};
+use super::TaskContext;
 
 #[derive(Default)]
 pub(super) struct CallTimer {
@@ -44,11 +44,11 @@ impl CallTimer {
     }
 }
 
-impl TaskGraph {
+impl TaskContext {
     /// Returns the duration and location of the longest call of a user function, and resets both.
     #[doc(hidden)]
     pub fn take_longest_call(&self) -> Option<(Duration, String)> {
-        let timer = &self.context.timer;
+        let timer = &self.timer;
         Some((Duration::from_millis(timer.longest_ms.take()), timer.location.take()?))
     }
 }

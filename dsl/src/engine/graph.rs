@@ -7,8 +7,8 @@ use std::{
 use millstream_state::{Headers, TaskState};
 
 use super::{
-    DroppedRecords, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, TaskContext, TopicRef,
-    Upcoming, factory::Hooks,
+    Clocks, Deadlines, DroppedRecords, Marks, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort,
+    TaskContext, TopicRef, Upcoming, calls::AsyncOperators, factory::Hooks,
 };
 
 /// Index into the sources of the graph.
@@ -40,9 +40,9 @@ pub struct TaskGraph {
     pub(crate) _deadlines: super::deadlines::DeadlinesGuard,
     pub(crate) hooks: Hooks,
     pub(crate) backfill: super::backfill::Backfill,
-    pub(crate) async_operators: Vec<super::poll::AsyncOperatorNode>,
+    pub(crate) calls: AsyncOperators,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
-    pub(crate) timed: Vec<super::time::TimedNode>,
+    pub(crate) clocks: Clocks,
     pub(crate) headers: RefCell<Headers>,
 }
 
@@ -166,6 +166,11 @@ impl TaskGraph {
         self.context.set_wall_clock(now_ms);
         self.context.punctuate_wall_clock(has_time)
     }
+    /// Sets the minimum wall-clock interval, in milliseconds, between emissions of closed windows and unmatched join
+    /// results. Default: 1000. Test drivers use 0, which emits each result as soon as it is due.
+    pub fn set_emit_interval_ms(&self, interval_ms: i64) {
+        self.context.shared.emit_interval_ms.set(interval_ms);
+    }
     /// Returns when the next wall-clock punctuation is due.
     pub fn next_wall_clock_punctuation(&self) -> Option<i64> {
         self.context.next_wall_clock_punctuation()
@@ -203,11 +208,6 @@ impl TaskGraph {
     pub fn dropped_by_reason(&self) -> DroppedRecords {
         self.context.dropped()
     }
-    #[doc(hidden)]
-    #[inline]
-    pub fn context(&self) -> &TaskContext {
-        &self.context
-    }
     /// Returns the stores of the task.
     pub fn state(&self) -> &TaskState {
         self.context.state()
@@ -220,6 +220,35 @@ impl TaskGraph {
             result = result.and(f(&self.context));
         }
         result
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    #[inline]
+    pub fn context(&self) -> &TaskContext {
+        &self.context
+    }
+    #[inline]
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
+    }
+    #[inline]
+    pub fn calls(&self) -> &AsyncOperators {
+        &self.calls
+    }
+    #[inline]
+    pub fn marks(&self) -> &Marks {
+        &self.context.marks
+    }
+    #[inline]
+    pub fn deadlines(&self) -> &Deadlines {
+        &self.context.deadlines
+    }
+    /// Whether an emission was interrupted, so that `Clocks::advance_time` has to come before the next record.
+    #[inline]
+    pub fn is_emitting(&self) -> bool {
+        self.context.time.interrupted.get()
     }
 }
 

@@ -5,7 +5,6 @@
 //! 160, it skips the windows that the second old task has already emitted. The positions are committed as *marks*,
 //! which are named numbers in the offset metadata; see `marks.rs`.
 use super::{
-    TaskGraph,
     marks::{Mark, Marks},
     murmur2, partition_of_hash,
 };
@@ -14,9 +13,8 @@ fn partition_mark_id(store: &str, partition: i32) -> String {
     format!("{store}/{partition}")
 }
 
-impl TaskGraph {
+impl Marks {
     /// Encodes `positions`, pairs of old partition and emit position, as marks. `partitions` is the old count.
-    #[doc(hidden)]
     pub fn inherited_positions(store: &str, partitions: i32, positions: &[(i32, i64)]) -> Vec<(String, i64)> {
         let marks = positions
             .iter()
@@ -25,9 +23,7 @@ impl TaskGraph {
             .chain([(Mark::InheritedPosition.name(store), partitions.into())])
             .collect()
     }
-}
 
-impl Marks {
     /// Returns the emit position of each old partition. The result is empty if the store has inherited none.
     fn inherited_emit_positions(&self, store: &str) -> Vec<Option<i64>> {
         let partitions = self.get(Mark::InheritedPosition, store).unwrap_or(0) as i32;

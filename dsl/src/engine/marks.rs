@@ -7,8 +7,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::TaskGraph;
-
 /// The kind of a mark. Its prefix is part of the stored format.
 #[derive(Clone, Copy)]
 pub(crate) enum Mark {
@@ -57,15 +55,16 @@ impl Mark {
 
 type Condition = Box<dyn Fn(&Marks) -> bool>;
 
+/// The marks of a task.
 #[derive(Default)]
-pub(crate) struct Marks {
+pub struct Marks {
     /// Checks that `top_n` operators register after N has changed. A check is true while rankings for the old N remain.
-    pub(crate) rerankings: RefCell<Vec<Condition>>,
+    rerankings: RefCell<Vec<Condition>>,
     values: RefCell<BTreeMap<String, i64>>,
     /// The highest timestamp that each source had delivered when the task was opened.
-    pub(crate) source_times: RefCell<Vec<i64>>,
+    source_times: RefCell<Vec<i64>>,
     /// The nodes that had a committed clock when the task was opened.
-    pub(crate) known_clocks: RefCell<BTreeSet<usize>>,
+    known_clocks: RefCell<BTreeSet<usize>>,
 }
 
 impl Marks {
@@ -93,20 +92,42 @@ impl Marks {
         self.values.replace(rest);
         taken
     }
-}
 
-#[doc(hidden)]
-impl TaskGraph {
+    pub(super) fn entries(&self) -> Vec<(String, i64)> {
+        Vec::from_iter(self.values.borrow().clone())
+    }
+
+    pub(super) fn restore(&self, committed: &[(String, i64)], source_times: &[i64]) {
+        let values = committed.iter().filter(|(name, _)| Self::is_mark(name));
+        self.values.replace(values.cloned().collect());
+        self.source_times.replace(source_times.to_vec());
+    }
+
+    pub(crate) fn source_times(&self) -> Vec<i64> {
+        self.source_times.borrow().clone()
+    }
+
+    pub(super) fn add_known_clock(&self, node: usize) {
+        self.known_clocks.borrow_mut().insert(node);
+    }
+
+    pub(crate) fn has_known_clock(&self, node: usize) -> bool {
+        self.known_clocks.borrow().contains(&node)
+    }
+
+    pub(crate) fn add_reranking(&self, is_pending: Condition) {
+        self.rerankings.borrow_mut().push(is_pending);
+    }
+
     /// Whether the offset metadata entry `name` is a mark. The caller must not commit an old mark again unless
-    /// [`saved_marks`](Self::saved_marks) still returns it.
+    /// [`saved_marks`](super::TaskGraph::saved_marks) still returns it.
     pub fn is_mark(name: &str) -> bool {
         Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()))
     }
 
     /// Whether a `top_n` operator is still adapting its stored rankings to a changed N. It does so between records.
     pub fn is_reranking(&self) -> bool {
-        let marks = &self.context.marks;
-        marks.rerankings.borrow().iter().any(|is_pending| is_pending(marks))
+        self.rerankings.borrow().iter().any(|is_pending| is_pending(self))
     }
 
     /// Whether all tasks have completed the same migrations. Each item of `tasks` is the committed metadata of a task.
@@ -123,49 +144,5 @@ impl TaskGraph {
             backfill_marks_of_tasks.insert(BTreeSet::from_iter(marks_of(Mark::BackfillProgress)));
         }
         backfill_marks_of_tasks.iter().filter(|marks| !marks.is_empty()).count() <= 1
-    }
-
-    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input partition, the *carrier*,
-    /// commits all marks. The other partitions commit only `AddedAt` marks, which downstream tasks look up by topic.
-    pub fn saved_marks(&self, is_carrier: bool) -> Vec<(String, i64)> {
-        let mut saved = Vec::from_iter(self.context.marks.values.borrow().clone());
-        if !is_carrier {
-            saved.retain(|(name, _)| name.starts_with(Mark::AddedAt.prefix()));
-            return saved;
-        }
-        for node in &self.timed {
-            let now = node.operator.clock().now();
-            // If the operator has emitted all closed windows, its saved emit position already says up to when windows
-            // have closed. The mark is then omitted, because the offset metadata has no room for both.
-            let is_implied = node.operator.emitted().is_some_and(|emitted| emitted.next.get() > 0) && !node.is_due();
-            let grace = node.operator.grace().filter(|_| now >= 0 && !is_implied);
-            saved.extend(grace.map(|grace| (Mark::ClosedUntil.name(&node.id), grace.closed(now))));
-        }
-        saved
-    }
-
-    /// Restores the marks from the committed entries. `source_times` has the highest timestamp of each source.
-    pub fn restore_marks(&self, committed: &[(String, i64)], source_times: &[i64]) {
-        let marks = &self.context.marks;
-        let values = committed.iter().filter(|(name, _)| Self::is_mark(name));
-        marks.values.replace(values.cloned().collect());
-        marks.source_times.replace(source_times.to_vec());
-        let closed = marks.take(Mark::ClosedUntil);
-        for node in &self.timed {
-            if let Some((grace, time)) = node.operator.grace().zip(closed.get(&Mark::ClosedUntil.name(&node.id))) {
-                grace.close_until(*time);
-            }
-        }
-    }
-
-    /// Records that the log of `topic` has restarted and reuses earlier offsets. The ID of an async call depends on
-    /// the record's offset and this mark, so the IDs stay unique. Repeating the same `Some(identity)` has no effect.
-    pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
-        let marks = &self.context.marks;
-        let previous_mark = marks.get(Mark::Log, topic);
-        if self.has_async() && (identity.is_none() || previous_mark.map(|mark| mark as u32) != identity) {
-            let restarts = previous_mark.map_or(0, |mark| mark >> 32) + 1;
-            marks.set(Mark::Log, topic, (restarts << 32) | i64::from(identity.unwrap_or(0)));
-        }
     }
 }

@@ -76,7 +76,7 @@ impl<'a> GraphOptions<'a> {
             .set(self.tracks_effects && cx.errors.has_dead_letters());
         cx.keeps_decoded.set(self.keeps_decoded);
         cx.replay_start_ms.set(self.replay_start_ms);
-        let could_be_late = graph.feeds_timed_operator() && !is_injected("HeldResultsThrottled");
+        let could_be_late = graph.clocks.feeds_timed_operator() && !is_injected("HeldResultsThrottled");
         // A replay processes its input in batches. With an emit interval, results would depend on where a batch ends.
         if self.replay_start_ms.is_some() || (self.prevents_late_results && could_be_late) {
             cx.time.emits_promptly.set(true);

@@ -109,63 +109,22 @@ impl TaskContext {
 
 #[doc(hidden)]
 impl TaskGraph {
-    fn async_operators(&self) -> impl Iterator<Item = &Rc<dyn AsyncOperator>> {
-        self.async_operators.iter().map(|node| &node.operator)
-    }
-
+    #[inline]
     pub fn has_async(&self) -> bool {
-        !self.async_operators.is_empty()
-    }
-
-    /// Connects the async operators to their executor. `notify` is called when a result arrives. Set `is_bounded` if
-    /// the caller respects [`is_full`](Self::is_full).
-    pub fn connect_calls(&self, runtime: &CallRuntime, notify: &Notify, is_bounded: bool) {
-        self.async_operators()
-            .for_each(|operator| operator.connect(&self.context, runtime, notify.clone(), is_bounded));
-    }
-
-    /// Whether the task must take no input until results have been forwarded.
-    pub fn is_full(&self) -> bool {
-        self.is_full_after(0)
-    }
-
-    pub fn held_records(&self) -> usize {
-        self.async_operators().map(|operator| operator.held()).sum()
-    }
-
-    /// Returns the lowest stamp of a held record. Its result will carry that stamp, so the task must not tell
-    /// downstream tasks that only higher stamps will follow.
-    pub fn held_stamp(&self) -> Option<(Stamp, usize)> {
-        self.async_operators().filter_map(|op| op.oldest_stamp()).min()
-    }
-
-    /// Returns the lowest timestamp held by the async operators that precede the timed operator `timed`, or `i64::MAX`.
-    pub fn held_time(&self, timed: usize) -> i64 {
-        let before = self.async_operators.iter().filter(|node| node.timed_before <= timed);
-        before
-            .filter_map(|node| node.operator.lowest_timestamp())
-            .min()
-            .unwrap_or(i64::MAX)
-    }
-
-    /// Whether an async operator that comes after the first `timed` timed operators is full.
-    pub(super) fn is_full_after(&self, timed: usize) -> bool {
-        self.async_operators
-            .iter()
-            .any(|node| node.timed_before >= timed && node.operator.is_full())
+        !self.calls.nodes().is_empty()
     }
 
     fn can_release(&self, index: usize) -> bool {
-        let node = &self.async_operators[index];
-        let mut timed = self.timed.iter().skip(node.timed_before);
-        let is_blocked = self.async_operators().skip(index + 1).any(|later| later.is_full())
-            || (self.is_emitting() && timed.any(|later| later.awaits_time_hook() && !later.operator.follows_sources()));
+        let node = &self.calls.nodes()[index];
+        let is_blocked = self.calls.iter().skip(index + 1).any(|later| later.is_full())
+            || (self.is_emitting() && self.clocks.must_emit_after(node.timed_before));
         !is_blocked && node.operator.has_result()
     }
 
     /// Whether [`poll`](Self::poll) has work for which there will be no notification.
     pub fn wants_poll(&self) -> bool {
-        self.async_operators()
+        self.calls
+            .iter()
             .enumerate()
             .any(|(index, operator)| operator.has_calls_to_start() || self.can_release(index))
     }
@@ -180,7 +139,7 @@ impl TaskGraph {
         // Forwarding the results has changed the collector's stamp. If a timed operator was interrupted while it
         // emitted results, restore the previous stamp, because that operator will resume with it. Otherwise set the
         // stamp of the oldest held record, so that output without an input record does not overtake the held records.
-        if let Some(stamp) = interrupted_stamp.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
+        if let Some(stamp) = interrupted_stamp.or_else(|| self.calls.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }
         needs_commit
@@ -190,16 +149,18 @@ impl TaskGraph {
     /// records, and the due work that their results have created.
     fn limit_new_stamps(&self) {
         let mut limit = Stamp::MAX;
-        for (index, pair) in self.async_operators.windows(2).enumerate() {
+        for (index, pair) in self.calls.nodes().windows(2).enumerate() {
             let held = pair[0].operator.oldest_stamp().map_or(Stamp::MAX, |(stamp, _)| stamp);
-            limit = limit.min(held).min(self.next_due_stamp(InputOrigin::Results(index)));
+            limit = limit
+                .min(held)
+                .min(self.clocks.next_due_stamp(InputOrigin::Results(index)));
             pair[1].operator.limit_new_stamps(limit);
         }
     }
 
     fn release_results(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         let mut needs_commit = false;
-        for (index, operator) in self.async_operators().enumerate() {
+        for (index, operator) in self.calls.iter().enumerate() {
             operator.exchange()?;
             while self.can_release(index) {
                 // The caches upstream of a table join are flushed whenever the source changes. Each async operator
@@ -209,38 +170,31 @@ impl TaskGraph {
                     InputOrigin::Results(index),
                     operator.oldest_stamp().unwrap_or_default().0,
                 );
-                let downstream_has_room = || !self.async_operators().skip(index + 1).any(|later| later.is_full());
-                if !self.run_earliest_due_work(origin, stamp, &mut || has_time() && downstream_has_room())? {
-                    self.announce_next_stamp(origin, stamp);
+                let downstream_has_room = || !self.calls.iter().skip(index + 1).any(|later| later.is_full());
+                if !self
+                    .clocks
+                    .run_earliest_due_work(origin, stamp, &mut || has_time() && downstream_has_room())?
+                {
+                    self.clocks.announce_next_stamp(origin, stamp);
                     operator.release(&self.context)?;
-                    self.punctuate_delayed()?;
+                    self.calls.punctuate_delayed()?;
                 }
                 needs_commit = true;
                 if !has_time() {
                     break;
                 }
             }
-            if let Some(gate) = &self.async_operators[index].gate
+            if let Some(gate) = &self.calls.nodes()[index].gate
                 && !self.is_emitting()
                 && self
-                    .async_operators()
+                    .calls
+                    .iter()
                     .take(index + 1)
                     .all(|operator| operator.oldest_stamp().is_none())
             {
                 needs_commit |= gate.catch_up(&self.context)?;
             }
         }
-        Ok(self.punctuate_delayed()? || needs_commit)
-    }
-
-    /// Runs the stream-time punctuations of the operators downstream of async operators. Their stream time is that of
-    /// the last released record, so that a punctuation does not overtake the held records.
-    pub(super) fn punctuate_delayed(&self) -> Result<bool, Box<ProcessError>> {
-        let cx = &*self.context;
-        let now = self
-            .async_operators()
-            .filter_map(|operator| operator.stream_time())
-            .fold(cx.stream_time(), i64::min);
-        cx.at_stream_time(now, || cx.poll.punctuations.run(cx, now, &mut || true))
+        Ok(self.calls.punctuate_delayed()? || needs_commit)
     }
 }

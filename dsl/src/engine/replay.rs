@@ -4,8 +4,9 @@
 //! of the input; see `docs/ordered-repartition.md`.
 use millstream_state::Headers;
 
-use super::{ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, TaskContext, TaskGraph};
+use super::{ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, TaskContext};
 
+#[doc(hidden)]
 impl TaskContext {
     /// Returns the wall-clock time, or the real start time of a replay. It is used to detect future timestamps and to
     /// throttle warnings.
@@ -13,24 +14,12 @@ impl TaskContext {
         self.replay_start_ms.get().unwrap_or(self.wall_clock_ms())
     }
 
-    #[inline]
-    pub(super) fn follow_stamp(&self, time: i64) {
-        if self.replay_start_ms.get().is_some() {
-            self.wall_clock_ms.update(|now| now.max(time));
-        }
-    }
-}
-
-#[doc(hidden)]
-impl TaskGraph {
     /// Advances the wall clock of a replay, without running punctuations.
     #[inline]
     pub fn follow_stamp(&self, time: i64) {
-        self.context.follow_stamp(time);
-    }
-
-    pub fn wall_clock_ms(&self) -> i64 {
-        self.context.wall_clock_ms()
+        if self.replay_start_ms.get().is_some() {
+            self.wall_clock_ms.update(|now| now.max(time));
+        }
     }
 
     /// Passes an unreadable input row to the deserialization handler. Returns `Ok` if the handler skips it.
@@ -43,8 +32,8 @@ impl TaskGraph {
             offset: -1,
             headers: RawHeaders::None,
         };
-        self.context.enter_record(&topic.into(), &record, false);
+        self.enter_record(&topic.into(), &record, false);
         let error = ProcessError::new(ProcessErrorKind::Deserialization, &"input".into(), message);
-        self.context.deserialization_failed(error, &record, &Headers::new())
+        self.deserialization_failed(error, &record, &Headers::new())
     }
 }

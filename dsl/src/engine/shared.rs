@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use super::{TaskContext, TaskGraph};
+use super::TaskContext;
 
 /// The default of `TaskGraph::set_emit_interval_ms`. It is the default of two internal settings of Kafka Streams:
 /// `__emit.interval.ms.kstreams.windowed.aggregation__` and `..outer.join.spurious.results.fix__`.
@@ -14,7 +14,7 @@ const EMIT_INTERVAL_MS: i64 = 1_000;
 
 pub(super) struct SharedObjects {
     objects: RefCell<HashMap<String, Rc<dyn Any>>>,
-    emit_interval_ms: Cell<i64>,
+    pub(super) emit_interval_ms: Cell<i64>,
 }
 impl Default for SharedObjects {
     fn default() -> Self {
@@ -41,13 +41,5 @@ impl TaskContext {
         } else {
             self.shared.emit_interval_ms.get()
         }
-    }
-}
-
-impl TaskGraph {
-    /// Sets the minimum wall-clock interval, in milliseconds, between emissions of closed windows and unmatched join
-    /// results. Default: 1000. Test drivers use 0, which emits each result as soon as it is due.
-    pub fn set_emit_interval_ms(&self, interval_ms: i64) {
-        self.context.shared.emit_interval_ms.set(interval_ms);
     }
 }

@@ -15,7 +15,7 @@ use millstream_state::Headers;
 
 use super::{
     HandlerState, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, SourceWrapper, TaskContext,
-    TaskGraph, WrappedSource, graph::SourceEntry,
+    WrappedSource, graph::SourceEntry,
 };
 
 /// The time up to which the versioned global tables of an instance have all versions.
@@ -70,21 +70,21 @@ impl Versions {
 }
 
 #[doc(hidden)]
-impl TaskGraph {
+impl TaskContext {
     pub fn waits_for_versions(&self) -> bool {
-        self.context.versions.complete.get().is_some()
+        self.versions.complete.get().is_some()
     }
 
     /// Whether versions may be missing up to the task's stream time or the wall clock. The task must then do no work.
     /// Its buffers, timers and punctuations emit records up to those times, and such records cannot be deferred.
     pub fn has_stale_versions(&self) -> bool {
-        let cx = &self.context;
-        cx.versions.may_be_missing_at(cx.stream_time().max(cx.wall_clock_ms()))
+        self.versions
+            .may_be_missing_at(self.stream_time().max(self.wall_clock_ms()))
     }
 
     /// Returns the timestamp of the next input record, if it has to wait.
     pub fn awaited_version(&self) -> Option<i64> {
-        let versions = &self.context.versions;
+        let versions = &self.versions;
         versions
             .deferred_timestamp
             .get()

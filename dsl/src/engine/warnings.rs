@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{DropReason, TaskContext, TaskGraph, repeats};
+use super::{DropReason, TaskContext, repeats};
 
 /// A task repeats a warning at most this often.
 const WARNING_INTERVAL_MS: i64 = 60_000;
@@ -141,7 +141,7 @@ impl TaskContext {
             let Some(count) = drops.throttle.take(now) else {
                 continue;
             };
-            let jump = self.last_jump().filter(|_| drops.reason == DropReason::Late);
+            let jump = self.last_time_jump().filter(|_| drops.reason == DropReason::Late);
             let jump = jump.map(|jump| format!("; {jump}")).unwrap_or_default();
             let (operator, reason) = (&drops.operator, drops.reason.name());
             let remedy = drop_advice(drops.reason).unwrap_or_default();
@@ -195,20 +195,14 @@ impl TaskContext {
         }
     }
 
-    fn last_jump(&self) -> Option<String> {
+    /// Describes the last input record that advanced stream time by minutes or more.
+    #[doc(hidden)]
+    pub fn last_time_jump(&self) -> Option<String> {
         let jump = self.warnings.last_jump.borrow();
         let (timestamp, position) = jump.as_ref()?;
         Some(format!(
             "{position} moved stream time to {timestamp}{}",
             unit_hint(*timestamp)
         ))
-    }
-}
-
-impl TaskGraph {
-    /// Describes the last input record that advanced stream time by minutes or more.
-    #[doc(hidden)]
-    pub fn last_time_jump(&self) -> Option<String> {
-        self.context.last_jump()
     }
 }

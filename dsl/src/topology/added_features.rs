@@ -24,7 +24,7 @@ impl TopologyData {
 impl TaskGraph {
     /// Returns the highest timestamp that the task had read from these topics when it was opened, or -1.
     pub(super) fn time_read_from(&self, topics: &[TopicRef]) -> i64 {
-        let times = self.context.marks.source_times.borrow();
+        let times = self.context.marks.source_times();
         let read = self
             .sources()
             .iter()
@@ -50,7 +50,7 @@ impl Topology {
                 _ if own_topics.is_empty() => continue,
                 Some(time) => *time,
                 // The operator has a committed clock, so it has run before and was not just added.
-                None if marks.known_clocks.borrow().contains(&index) => -1,
+                None if marks.has_known_clock(index) => -1,
                 None if members.contains(&index) => upstream.fold(graph.time_read_from(&own_topics), i64::max),
                 None => graph.time_read_from(&own_topics),
             };

@@ -7,9 +7,10 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::Headers;
 
 use crate::engine::{
-    AnyPort, GraphOptions, GraphPart, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, SinkIndex, SourcePort,
-    TaskContext, TaskEnvironment, TaskGraph, TopicRef,
+    AnyPort, Clocks, GraphOptions, GraphPart, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, SinkIndex,
+    SourcePort, TaskContext, TaskEnvironment, TaskGraph, TopicRef,
     backfill::Backfill,
+    calls::AsyncOperators,
     factory::{Hooks, ReachableStore},
     graph::SourceEntry,
     history::SkipHistory,
@@ -131,21 +132,22 @@ fn assemble(
     let entries = source_topics
         .iter()
         .filter_map(|t| source_entry(t, &entries, &application_id));
-    let entries = entries.collect();
+    let (entries, hooks) = (entries.collect(), combine_hooks(hooks));
+    let calls = AsyncOperators::new(context.clone(), async_operators.into());
     Ok(TaskGraph {
+        clocks: Clocks::new(context.clone(), timed, calls.clone(), hooks.caches.clone()),
+        calls,
         last_source: Default::default(),
         _deadlines: deadlines,
         context,
         source_topics,
         sink_topics,
         entries,
-        hooks: combine_hooks(hooks),
+        hooks,
         backfill: Backfill {
             parts,
             ..Backfill::default()
         },
-        async_operators,
-        timed,
         headers: RefCell::new(Headers::new()),
     })
 }

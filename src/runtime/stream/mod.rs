@@ -385,7 +385,7 @@ impl StreamThread {
         for task in self.tasks.running() {
             if let Some(due) = task
                 .next_punctuation()
-                .filter(|_| !self.cx.stop.is_paused() && !task.graph().has_stale_versions())
+                .filter(|_| !self.cx.stop.is_paused() && !task.graph().context().has_stale_versions())
             {
                 let wait = u64::try_from(due.saturating_sub(now.wall_ms)).unwrap_or(0);
                 at = at.min(now.elapsed + Duration::from_millis(wait));

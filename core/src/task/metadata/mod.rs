@@ -22,7 +22,7 @@ use super::{
     Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
     order::{Checkpoint, HistoryPhase},
 };
-use crate::dsl::{engine::TaskGraph, topology::OutdatedEntries};
+use crate::dsl::{engine::Marks, topology::OutdatedEntries};
 
 /// The maximum size of the unknown entries that a task carries over into its commits.
 const MAX_UNKNOWN_BYTES: usize = 1024;
@@ -147,7 +147,7 @@ impl OperatorValues {
     pub(super) fn unknown_entries(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
         let is_known = |name: &String| {
             let mut known = processors.iter().map(|(known, _)| known);
-            TaskGraph::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)
+            Marks::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)
         };
         let mut bytes = 0;
         let unknown = self.named.iter().filter(|(name, _)| !is_known(name));

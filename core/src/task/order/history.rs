@@ -92,7 +92,7 @@ impl Task {
         if !warm_start.waiting.is_empty() {
             return self.switch_to_live_topics();
         }
-        let held = self.graph.held_stamp().map(|(stamp, _)| stamp);
+        let held = self.graph.calls().held_stamp().map(|(stamp, _)| stamp);
         let emitting = self
             .graph
             .is_emitting()
@@ -145,7 +145,7 @@ impl Task {
             if self.history_phase.is_none() {
                 // The ID of an async call depends on its record's offset. The live topic repeats the offsets of the
                 // history, so its records need new IDs.
-                self.graph.restart_log(&input.partition.topic, Some(0));
+                self.graph.calls().restart_log(&input.partition.topic, Some(0));
             }
             false
         });

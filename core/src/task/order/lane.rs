@@ -90,7 +90,7 @@ impl Lane {
         Self {
             number,
             inputs,
-            has_due_work: graph.has_schedule(number),
+            has_due_work: graph.clocks().has_schedule(number),
             promise: Stamp::default(),
             idle_time: -1,
             blocked: None,

@@ -42,9 +42,9 @@ impl Task {
             let lane = &mut order.lanes[index];
             lane.promise = outlook.promise();
             if lane.has_due_work {
-                let due = self.graph.due_outlook(lane.number, limit);
+                let due = self.graph.clocks().due_outlook(lane.number, limit);
                 let (is_due, due) = due.map_err(|e| failure(*e, &self.name))?;
-                is_ready |= is_due && !self.graph.is_full();
+                is_ready |= is_due && !self.graph.calls().is_full();
                 if !is_injected("PromisePassesDueWork")
                     && order.max_trusted_ms.is_none_or(|wall| lane.promise.time() <= wall)
                 {
@@ -83,7 +83,7 @@ impl Task {
             order.collector.stamper.promise.set(promise.unwrap_or_default());
             // Output without an input record, such as that of a wall-clock timer, is stamped just before the promise.
             // If its stamp equalled the promise, downstream tasks would hold it until all other writers had passed it.
-            if let ([lane], None) = (&order.lanes[..], self.graph.held_stamp()) {
+            if let ([lane], None) = (&order.lanes[..], self.graph.calls().held_stamp()) {
                 let earliest = lane.promise.previous();
                 order
                     .collector
@@ -134,14 +134,14 @@ impl Task {
             return Ok(false);
         };
         let (stamper, mut sent) = (&order.collector.stamper, false);
-        let held = self.graph.held_stamp().map_or(Stamp::MAX, |(stamp, _)| stamp);
-        let held_time = self.graph.held_time(usize::MAX);
+        let held = self.graph.calls().held_stamp().map_or(Stamp::MAX, |(stamp, _)| stamp);
+        let held_time = self.graph.calls().held_time(usize::MAX);
         for (sink, writers) in stamper.sinks.iter().enumerate() {
             for writer in writers {
                 let lanes = order.lanes.iter().filter(|lane| writer.lanes.contains(&lane.number));
                 let promise = lanes.clone().map(|lane| lane.promise).min().unwrap_or_default();
                 let time = lanes.map(|lane| lane.idle_time).min().unwrap_or(-1);
-                let time = time.min(self.graph.emitted_until(SinkIndex(sink as u32)));
+                let time = time.min(self.graph.clocks().emitted_until(SinkIndex(sink as u32)));
                 let (promise, time) = (promise.min(held), time.min(held_time));
                 let last = writer.promised.get();
                 if promise > last.0 || time > last.1 {

@@ -140,7 +140,10 @@ impl ReplayTask {
 
     /// Returns a lower bound for the time at which the task has work without receiving a record.
     pub fn next_due_time(&self) -> i64 {
-        let times = [self.graph.next_due_time(), self.graph.next_wall_clock_punctuation()];
+        let times = [
+            self.graph.clocks().next_due_time(),
+            self.graph.next_wall_clock_punctuation(),
+        ];
         times.into_iter().flatten().min().unwrap_or(i64::MAX)
     }
 
@@ -160,16 +163,16 @@ impl ReplayTask {
 
     fn drain(&mut self, lane: usize, round: &Round, wait: &dyn Fn(), after_step: AfterStep<'_>) -> Result<()> {
         loop {
-            if self.graph.is_emitting() || self.graph.pending_results().is_some_and(|(is_due, _)| is_due) {
+            if self.graph.is_emitting() || self.graph.clocks().pending_results().is_some_and(|(is_due, _)| is_due) {
                 self.emit(0)?;
             }
-            let is_blocked = self.graph.is_emitting() || self.graph.is_full();
+            let is_blocked = self.graph.is_emitting() || self.graph.calls().is_full();
             if !is_blocked && self.step(lane, round)? {
                 after_step(self)?;
                 continue;
             }
             let has_polled = self.graph.has_async() && self.graph.poll(&mut || true).map_err(|e| self.failure(*e))?;
-            match self.graph.held_stamp() {
+            match self.graph.calls().held_stamp() {
                 _ if has_polled || self.graph.wants_poll() => {}
                 Some(_) => wait(),
                 None if is_blocked => {}
@@ -179,7 +182,7 @@ impl ReplayTask {
     }
 
     fn emit(&self, finished: u32) -> Result<()> {
-        let emitted = self.graph.advance_time(&[], finished, &mut || true);
+        let emitted = self.graph.clocks().advance_time(&[], finished, &mut || true);
         emitted.map(drop).map_err(|e| self.failure(*e))
     }
 
@@ -193,7 +196,7 @@ impl ReplayTask {
         let tick = self.next_tick(round).filter(|tick| *tick <= next);
         let due = lane.due_until(|| tick.unwrap_or(next));
         let record = (head.is_some() && tick.is_none()).then_some((next, lane.number));
-        let has_run = graph.run_due_or_enter(due, record, &mut || !graph.is_full());
+        let has_run = graph.run_due_or_enter(due, record, &mut || !graph.calls().is_full());
         if has_run.map_err(|e| self.failure(*e))? {
             return Ok(true);
         }
@@ -219,7 +222,7 @@ impl ReplayTask {
     fn next_tick(&self, round: &Round) -> Option<Stamp> {
         let due = self.graph.next_wall_clock_punctuation()?;
         let earliest = due
-            .max(self.graph.wall_clock_ms())
+            .max(self.graph.context().wall_clock_ms())
             .max(self.idle_tick.saturating_add(1));
         let time = round.times.get(round.times.partition_point(|time| *time < earliest))?;
         Some(Stamp::after(time - 1))

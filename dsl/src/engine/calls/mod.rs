@@ -1,4 +1,5 @@
 //! The executor of an instance's async calls, and the state that its tasks share. Not a stable interface.
+mod operators;
 mod stepped;
 
 use std::{
@@ -9,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+pub use operators::AsyncOperators;
 pub use stepped::Stepped;
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -2,7 +2,7 @@
 //!
 //! A *due row* is a timer that must fire, or a row whose TTL has passed. A *gate* is the extra node that handles them.
 //! Only topologies with timers or a TTL have gates. If too many rows are due, the gate *defers* the record: the record
-//! stays in its input and is retried after the *time hook* (`TaskGraph::advance_time`) has handled the remaining rows.
+//! stays in its input and is retried after the *time hook* (`Clocks::advance_time`) has handled the remaining rows.
 use std::{rc::Rc, sync::Arc};
 
 use super::{Expiry, Scope};

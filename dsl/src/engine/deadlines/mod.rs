@@ -18,7 +18,8 @@ use millstream_state::KeyValueStore;
 pub(crate) use gate::Gate;
 
 use super::{
-    ProcessError, ProcessResult, TableCache, TaskContext, TaskGraph,
+    ProcessError, ProcessResult, TableCache, TaskContext,
+    calls::AsyncOperators,
     poll::AsyncOperator,
     time::{Clock, HasTime, TimedOperator},
 };
@@ -197,7 +198,7 @@ impl TimedOperator for Expiry {
 
 /// The timers and TTLs of a task.
 #[derive(Default)]
-pub(crate) struct Deadlines {
+pub struct Deadlines {
     /// The stores in topology order, which breaks ties between equal due times.
     all: RefCell<Vec<Rc<Expiry>>>,
     /// The event time of the row that is being handled. The clocks may be far ahead of it.
@@ -243,6 +244,45 @@ impl Deadlines {
             .iter()
             .filter(|expiry| expiry.by_wall_clock && !self.wall_clock_suspended.get() && !expiry.is_blocked());
         running.filter_map(|expiry| expiry.due_time()).min()
+    }
+
+    /// Allows `process` to [defer](ProcessError::is_deferral) records, and suspends wall-clock timers.
+    pub fn pace_timers(&self) {
+        self.may_defer.set(true);
+        self.wall_clock_suspended
+            .set(self.all.borrow().iter().any(|expiry| expiry.by_wall_clock));
+    }
+
+    /// Returns whether wall-clock timers are suspended.
+    pub fn wall_clock_timers_wait(&self) -> bool {
+        self.wall_clock_suspended.get()
+    }
+
+    /// Returns whether a wall-clock timer may be pending. A store error counts as pending, so that firing reports it.
+    pub fn has_wall_clock_timers(&self) -> bool {
+        let all = self.all.borrow();
+        let mut wall_clock_expiries = all.iter().filter(|expiry| expiry.by_wall_clock);
+        wall_clock_expiries.any(|expiry| expiry.rows.has_times(expiry.is_wall_clock_timer()).unwrap_or(true))
+    }
+
+    /// Resumes wall-clock timers if the input so far has passed all async operators. Repeat it until the timers resume.
+    pub fn resume_wall_clock_timers(&self, calls: &AsyncOperators) {
+        let mut awaited_sequences = self.awaited_sequences.borrow_mut();
+        for (n, operator) in calls.iter().enumerate() {
+            let held = operator.sequences();
+            if awaited_sequences.len() == n {
+                awaited_sequences.push(held.end);
+            }
+            if held.start < awaited_sequences[n] {
+                return;
+            }
+        }
+        self.wall_clock_suspended.set(false);
+    }
+
+    /// Returns the numbers of timers fired and of rows expired since the last call.
+    pub fn take_deadline_counts(&self) -> (u64, u64) {
+        (self.fired_timers.take(), self.expired_rows.take())
     }
 }
 
@@ -338,6 +378,10 @@ impl TaskContext {
         }
     }
 
+    pub(super) fn fire_by_event_time(&self, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
+        self.fire(Scope::EventTime, has_time)
+    }
+
     pub(super) fn fire_by_wall_clock(&self, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
         let is_suspended = self.deadlines.wall_clock_suspended.get() || self.time.interrupted.get();
         if is_suspended || !self.fire(Scope::WallClock, has_time)? {
@@ -345,72 +389,5 @@ impl TaskContext {
         }
         // The wall-clock timers may have set event-time timers in the past.
         self.fire(Scope::EventTime, has_time).map(|_| true)
-    }
-}
-
-impl TaskGraph {
-    /// Runs the first step of the time hook. Advances all clocks that follow the sources together, so that their rows
-    /// are handled in time order. `times` has the time that each source has reached. Only operators that are fewer than
-    /// `stages` topics away from the application's input are advanced.
-    pub(super) fn advance_deadlines(
-        &self,
-        stages: u32,
-        times: &[i64],
-        has_time: HasTime<'_>,
-    ) -> Result<bool, Box<ProcessError>> {
-        let nodes = self.timed.iter().filter(|node| node.stage < stages);
-        for node in nodes.filter(|node| node.operator.follows_sources()) {
-            let input_time = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
-            let time = input_time.unwrap_or(-1).saturating_sub(node.lag_ms);
-            node.operator.clock().advance(time);
-        }
-        self.context.fire(Scope::EventTime, has_time)
-    }
-
-    /// Allows `process` to [defer](ProcessError::is_deferral) records, and suspends wall-clock timers.
-    #[doc(hidden)]
-    pub fn pace_timers(&self) {
-        let deadlines = &self.context.deadlines;
-        deadlines.may_defer.set(true);
-        deadlines
-            .wall_clock_suspended
-            .set(deadlines.all.borrow().iter().any(|expiry| expiry.by_wall_clock));
-    }
-
-    /// Returns whether wall-clock timers are suspended.
-    #[doc(hidden)]
-    pub fn wall_clock_timers_wait(&self) -> bool {
-        self.context.deadlines.wall_clock_suspended.get()
-    }
-
-    /// Returns whether a wall-clock timer may be pending. A store error counts as pending, so that firing reports it.
-    #[doc(hidden)]
-    pub fn has_wall_clock_timers(&self) -> bool {
-        let all = self.context.deadlines.all.borrow();
-        let mut wall_clock_expiries = all.iter().filter(|expiry| expiry.by_wall_clock);
-        wall_clock_expiries.any(|expiry| expiry.rows.has_times(expiry.is_wall_clock_timer()).unwrap_or(true))
-    }
-
-    /// Resumes wall-clock timers if the input so far has passed all async operators. Repeat it until the timers resume.
-    #[doc(hidden)]
-    pub fn resume_wall_clock_timers(&self) {
-        let mut awaited_sequences = self.context.deadlines.awaited_sequences.borrow_mut();
-        for (n, node) in self.async_operators.iter().enumerate() {
-            let held = node.operator.sequences();
-            if awaited_sequences.len() == n {
-                awaited_sequences.push(held.end);
-            }
-            if held.start < awaited_sequences[n] {
-                return;
-            }
-        }
-        self.context.deadlines.wall_clock_suspended.set(false);
-    }
-
-    /// Returns the numbers of timers fired and of rows expired since the last call.
-    #[doc(hidden)]
-    pub fn take_deadline_counts(&self) -> (u64, u64) {
-        let deadlines = &self.context.deadlines;
-        (deadlines.fired_timers.take(), deadlines.expired_rows.take())
     }
 }

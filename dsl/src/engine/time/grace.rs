@@ -4,7 +4,7 @@
 //! store. Closed windows that have not been emitted yet can then fall outside the retention, where reads miss them.
 use std::{cell::Cell, sync::Arc};
 
-use super::{TaskGraph, TimedNode};
+use super::{Clocks, TimedNode};
 
 /// The grace period of an operator. The time up to which windows have closed is saved with the operator's clock and
 /// never decreases.
@@ -64,15 +64,14 @@ impl TimedNode {
     }
 }
 
-#[doc(hidden)]
-impl TaskGraph {
+impl Clocks {
     /// Finds the expired results of a task that was just opened. With unchanged settings there are none, because a
     /// window is emitted before the write that expires it.
     pub fn expired_results(&self) -> Vec<ExpiredResults> {
         let expired_results_of = |node: &TimedNode| {
             let emitted = node.operator.emitted().filter(|emitted| emitted.is_restored.get())?;
             let (next, store, (observed, _)) = (emitted.next.get(), node.store(), node.operator.stored_time());
-            let (window, session) = (self.state().window(store), self.state().session(store));
+            let (window, session) = (self.context.state().window(store), self.context.state().session(store));
             // For a store whose highest timestamp is `time`: the oldest readable time and the oldest undeleted time.
             let kept_from = |time| match &window {
                 Some(store) => Some((store.readable_from(time), store.kept_from(time))),

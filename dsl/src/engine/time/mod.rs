@@ -1,4 +1,4 @@
-//! The *time hook* (`TaskGraph::advance_time`) advances event time between records, and emits the results that become
+//! The *time hook* (`Clocks::advance_time`) advances event time between records, and emits the results that become
 //! due. It can be interrupted after any result, so that the task can commit.
 //!
 //! A *timed* operator, such as a window or `suppress`, has its own clock. The operator *holds* results if it emits them
@@ -13,8 +13,8 @@ pub(super) mod stamp;
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
-    AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableReceiver,
-    TaskContext, TaskGraph, Upcoming, schedule::Scheduled,
+    AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableCache,
+    TableReceiver, TaskContext, Upcoming, calls::AsyncOperators, schedule::Scheduled,
 };
 
 /// The time limit for emitting due results while one record is processed. The time hook emits the remaining results.
@@ -25,11 +25,11 @@ pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
 
 /// The event time of one operator. All times start at -1.
 pub(crate) struct Clock {
-    pub(super) now: Cell<i64>,
+    now: Cell<i64>,
     /// The highest timestamp of a record.
-    pub(super) newest: Cell<i64>,
+    newest: Cell<i64>,
     /// The time that the operator's input has reached in an ordered topology. Only the schedule sets it.
-    pub(super) ordered_input_time: Cell<i64>,
+    ordered_input_time: Cell<i64>,
     /// How far `now` stays behind the operator's records in an ordered topology.
     lag_ms: Cell<i64>,
     is_scheduled: Cell<bool>,
@@ -238,14 +238,14 @@ pub(crate) struct TimedNode {
 
 impl TimedNode {
     /// Returns the time at which all of the operator's windows have closed.
-    pub(super) fn closes_at(&self) -> i64 {
+    fn closes_at(&self) -> i64 {
         match self.operator.clock().newest.get() {
             ..0 => -1,
             newest => newest.saturating_add(self.span_ms),
         }
     }
 
-    pub(super) fn is_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         match self.scheduled {
             Some(_) => self.operator.next_due() <= self.operator.clock().now().min(i64::MAX - 1),
             None => self.operator.is_due(),
@@ -253,12 +253,12 @@ impl TimedNode {
     }
 
     /// Whether the operator has due results that the time hook must emit, because it is not scheduled.
-    pub(super) fn awaits_time_hook(&self) -> bool {
+    fn awaits_time_hook(&self) -> bool {
         self.scheduled.is_none() && self.operator.is_due()
     }
 
     /// Returns the input time that corresponds to the clock, which lags by `lag_ms`.
-    pub(super) fn input_time(&self) -> i64 {
+    fn input_time(&self) -> i64 {
         self.operator.clock().now().saturating_add(self.lag_ms)
     }
 }
@@ -274,7 +274,7 @@ pub(crate) struct TaskTime {
     /// Whether an emission was interrupted. The task takes no input until it is complete.
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
-    pub(super) advanced_stream_time: Cell<Option<i64>>,
+    advanced_stream_time: Cell<Option<i64>>,
 }
 
 impl TaskContext {
@@ -291,13 +291,36 @@ impl TaskContext {
     }
 }
 
-impl TaskGraph {
+/// The timed operators of a task.
+pub struct Clocks {
+    context: Rc<TaskContext>,
+    /// The operators in topology order.
+    timed: Vec<TimedNode>,
+    /// A clock must not overtake the records in the async operators and the record caches upstream.
+    calls: AsyncOperators,
+    caches: Vec<TableCache>,
+}
+
+impl Clocks {
+    pub(crate) fn new(
+        context: Rc<TaskContext>,
+        timed: Vec<TimedNode>,
+        calls: AsyncOperators,
+        caches: Vec<TableCache>,
+    ) -> Self {
+        Self {
+            context,
+            timed,
+            calls,
+            caches,
+        }
+    }
+
     /// Emits due results in topology order while `has_time` returns true. Returns whether there is something to commit.
     ///
     /// `times` has the time that each source has reached without records, and may be empty. Operators of the first
-    /// `finished_stages` stages close all their windows. If the call [was interrupted](Self::is_emitting), repeat it
+    /// `finished_stages` stages close all their windows. If the call [was interrupted](super::TaskGraph::is_emitting), repeat it
     /// before the next record.
-    #[doc(hidden)]
     pub fn advance_time(
         &self,
         times: &[i64],
@@ -324,15 +347,15 @@ impl TaskGraph {
             cx.time.advanced_stream_time.set(Some(time));
         }
         let mut needs_commit = self.advance_deadlines(stages, times, has_time)?;
-        let mut is_blocked = self.is_emitting();
+        let mut is_blocked = cx.time.interrupted.get();
         // If timers or TTL expiries are still due, stop here. The exception is a full async operator, which accepts no
         // more records. It may be waiting for downstream operators to emit their results, so they must run below.
-        if is_blocked && !self.is_full() {
+        if is_blocked && !self.calls.is_full() {
             return Ok(needs_commit);
         }
         if new_stream_time.is_some() && !is_blocked {
             // Punctuate first, because a punctuation may forward records for windows that are about to close.
-            needs_commit |= cx.punctuate_stream_time()? | self.punctuate_delayed()?;
+            needs_commit |= cx.punctuate_stream_time()? | self.calls.punctuate_delayed()?;
         }
 
         for (index, node) in self.timed.iter().enumerate().filter(|(_, node)| node.stage < stages) {
@@ -344,10 +367,10 @@ impl TaskGraph {
             let input_time = input_time.filter(|_| node.scheduled.is_none() && node.follows_idle_time);
             let time = input_time.unwrap_or(-1).saturating_sub(node.lag_ms);
             if (time > clock.now() || finishes) && !is_blocked {
-                for cache in self.hooks.caches.iter().take(node.caches) {
+                for cache in self.caches.iter().take(node.caches) {
                     cache.drain()?;
                 }
-                let held = self.held_time(index);
+                let held = self.calls.held_time(index);
                 let time = time.min(held.saturating_sub(node.lag_ms));
                 let end = if finishes && held == i64::MAX {
                     node.closes_at()
@@ -357,7 +380,11 @@ impl TaskGraph {
                 needs_commit |= end > clock.now();
                 clock.advance(time.max(end));
             }
-            if self.is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 }) && node.is_due() {
+            if self
+                .calls
+                .is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 })
+                && node.is_due()
+            {
                 // This operator cannot emit, because an async operator is full. Continue with the later operators,
                 // because the async operator may be waiting for them to emit.
                 is_blocked = true;
@@ -365,7 +392,7 @@ impl TaskGraph {
             } else if node.is_due() {
                 let after_result = &mut || {
                     needs_commit = true;
-                    has_time() && !self.is_full_after(index + 1)
+                    has_time() && !self.calls.is_full_after(index + 1)
                 };
                 cx.in_punctuation(|| node.operator.emit_due(cx, after_result))?;
                 if node.is_due() {
@@ -375,6 +402,25 @@ impl TaskGraph {
             }
         }
         Ok(needs_commit)
+    }
+
+    /// Runs the first step of the time hook. Advances all clocks that follow the sources together, so that their rows
+    /// are handled in time order. `times` has the time that each source has reached. Only operators that are fewer than
+    /// `stages` topics away from the application's input are advanced.
+    fn advance_deadlines(&self, stages: u32, times: &[i64], has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
+        let nodes = self.timed.iter().filter(|node| node.stage < stages);
+        for node in nodes.filter(|node| node.operator.follows_sources()) {
+            let input_time = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
+            let time = input_time.unwrap_or(-1).saturating_sub(node.lag_ms);
+            node.operator.clock().advance(time);
+        }
+        self.context.fire_by_event_time(has_time)
+    }
+
+    /// Whether an operator after the first `timed` must emit its due results before it receives an async result.
+    pub(super) fn must_emit_after(&self, timed: usize) -> bool {
+        let mut later = self.timed.iter().skip(timed);
+        later.any(|node| node.awaits_time_hook() && !node.operator.follows_sources())
     }
 
     /// Whether held results go to a repartition topic or to another timed operator.
@@ -389,15 +435,7 @@ impl TaskGraph {
         self.timed.iter().map(|node| node.stage + 1).max().unwrap_or(1)
     }
 
-    /// Whether an emission was interrupted, so that [`advance_time`](Self::advance_time) has to come before the next record.
-    #[doc(hidden)]
-    #[inline]
-    pub fn is_emitting(&self) -> bool {
-        self.context.time.interrupted.get()
-    }
-
     /// Whether advancing to `time` would move the clock of an operator or of a stream-time punctuation.
-    #[doc(hidden)]
     pub fn is_behind(&self, time: i64) -> bool {
         let is_behind = |node: &TimedNode| node.follows_idle_time && node.input_time() < time;
         let next_punctuation = || self.context.next_stream_time_punctuation();
@@ -405,7 +443,6 @@ impl TaskGraph {
     }
 
     /// Returns the input time up to which the operators upstream of a sink have emitted their held results.
-    #[doc(hidden)]
     pub fn emitted_until(&self, sink: SinkIndex) -> i64 {
         let upstream = self.timed.iter().filter(|node| node.sinks.contains(&(sink.0 as usize)));
         let times = upstream.map(|node| if node.is_due() { i64::MIN } else { node.input_time() });

@@ -3,8 +3,8 @@
 //! An operator such as a window or `suppress` has its own event-time *clock*. Its *stage* is the number of topics
 //! between the application's input and the operator (`mod.rs`). *Due work* is output that time triggers, such as a
 //! final window result. In an ordered topology it has a *stamp*, its position in the time order (`schedule.rs`).
-use super::TimedNode;
-use crate::engine::{ProcessError, ProcessResult, Stamp, TaskGraph, mutants::is_stamp_not_committed};
+use super::{Clocks, TimedNode};
+use crate::engine::{ProcessError, ProcessResult, Stamp, TaskGraph, marks::Mark, mutants::is_stamp_not_committed};
 
 /// The state that an operator with a clock needs after a restart.
 #[doc(hidden)]
@@ -51,15 +51,13 @@ impl TimedNode {
     }
 }
 
-impl TaskGraph {
+impl Clocks {
     /// Returns each clock with its ID, which is the name of its store, a slash and a suffix.
-    #[doc(hidden)]
     pub fn saved_clocks(&self) -> impl Iterator<Item = (&str, SavedClock)> {
         self.timed.iter().map(|node| (&*node.id, node.snapshot()))
     }
 
     /// Returns the stream time if it has advanced without a record.
-    #[doc(hidden)]
     pub fn advanced_stream_time(&self) -> Option<i64> {
         self.context.time.advanced_stream_time.get()
     }
@@ -69,7 +67,6 @@ impl TaskGraph {
     /// `advanced` is the saved result of `advanced_stream_time`. `source_times` has the highest timestamp that each
     /// source has delivered. `saved` is called with the ID of a clock and an estimate of its state. It returns the
     /// saved state of that clock, or the estimate if nothing was saved.
-    #[doc(hidden)]
     pub fn restore_clocks(
         &self,
         advanced: Option<i64>,
@@ -89,7 +86,7 @@ impl TaskGraph {
             let newest = match node.operator.stored_time() {
                 (..0, _) => -1,
                 (_, i64::MAX) => source_time,
-                (_, highest) => highest.min(self.stream_time()),
+                (_, highest) => highest.min(self.context.stream_time()),
             };
             let estimate = SavedClock {
                 newest,
@@ -102,7 +99,7 @@ impl TaskGraph {
             // Detect a saved clock by passing an impossible estimate, which comes back only if nothing was saved.
             let newest = i64::MIN;
             if saved(&node.id, SavedClock { newest, ..estimate }).newest != newest {
-                self.context.marks.known_clocks.borrow_mut().insert(node.node);
+                self.context.marks.add_known_clock(node.node);
             }
         }
         // The previous owner of the task may have been interrupted while it emitted results. They must be emitted
@@ -112,34 +109,11 @@ impl TaskGraph {
             .interrupted
             .set(self.timed.iter().any(TimedNode::awaits_time_hook));
         self.context.time.advanced_stream_time.set(advanced);
-        self.set_stream_time(advanced.unwrap_or(-1));
-    }
-
-    /// Advances each of the [`saved_clocks`](Self::saved_clocks) and emits the results that become due. Each
-    /// element of `clocks` is `[newest, now]`, as in `SavedClock`. Returns false if `has_time` interrupted it.
-    #[doc(hidden)]
-    pub fn advance_clocks(
-        &self,
-        clocks: &[[i64; 2]],
-        has_time: &mut dyn FnMut() -> bool,
-    ) -> Result<bool, Box<ProcessError>> {
-        // Advance one clock at a time. Otherwise a downstream operator would drop the results from upstream as late.
-        for (node, [newest, now]) in self.timed.iter().zip(clocks) {
-            self.flush_caches()?;
-            let clock = node.operator.clock();
-            clock.newest.update(|known| known.max(*newest));
-            clock.advance(*now);
-            self.advance_time(&[], 0, has_time)?;
-            if self.is_emitting() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        self.context.advance_stream_time(advanced.unwrap_or(-1));
     }
 
     /// Returns a pair, or `None` if no operator has a clock. The first element says whether `advance_time` has due
     /// results to emit. The second is the lowest stage that has an open window, or `u32::MAX` if all are closed.
-    #[doc(hidden)]
     pub fn pending_results(&self) -> Option<(bool, u32)> {
         let stage = |node: &TimedNode| match node.operator.clock().now() < node.closes_at()
             || (node.scheduled.is_some() && node.is_due())
@@ -152,17 +126,15 @@ impl TaskGraph {
     }
 
     /// Returns the highest time that the task or one of its operators has seen.
-    #[doc(hidden)]
     pub fn highest_time(&self) -> i64 {
         let times = self.timed.iter().map(|node| match node.scheduled {
             Some(_) => node.operator.clock().newest.get().max(node.input_time()),
             None => node.operator.clock().newest.get(),
         });
-        times.fold(self.stream_time(), i64::max)
+        times.fold(self.context.stream_time(), i64::max)
     }
 
     /// Resets every time beyond `limit` to `to`, and deletes the windows beyond `limit`. Valid only before any record.
-    #[doc(hidden)]
     pub fn rewind_time(&self, limit: i64, to: i64) -> ProcessResult {
         let cx = &self.context;
         cx.state()
@@ -199,5 +171,60 @@ impl TaskGraph {
             }
         }
         Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Advances each of the [`saved_clocks`](Clocks::saved_clocks) and emits the results that become due. Each
+    /// element of `clocks` is `[newest, now]`, as in `SavedClock`. Returns false if `has_time` interrupted it.
+    pub fn advance_clocks(
+        &self,
+        clocks: &[[i64; 2]],
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<ProcessError>> {
+        // Advance one clock at a time. Otherwise a downstream operator would drop the results from upstream as late.
+        for (node, [newest, now]) in self.clocks.timed.iter().zip(clocks) {
+            self.flush_caches()?;
+            let clock = node.operator.clock();
+            clock.newest.update(|known| known.max(*newest));
+            clock.advance(*now);
+            self.clocks.advance_time(&[], 0, has_time)?;
+            if self.is_emitting() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input partition, the *carrier*,
+    /// commits all marks. The other partitions commit only `AddedAt` marks, which downstream tasks look up by topic.
+    pub fn saved_marks(&self, is_carrier: bool) -> Vec<(String, i64)> {
+        let mut saved = self.context.marks.entries();
+        if !is_carrier {
+            saved.retain(|(name, _)| name.starts_with(Mark::AddedAt.prefix()));
+            return saved;
+        }
+        for node in &self.clocks.timed {
+            let now = node.operator.clock().now();
+            // If the operator has emitted all closed windows, its saved emit position already says up to when windows
+            // have closed. The mark is then omitted, because the offset metadata has no room for both.
+            let is_implied = node.operator.emitted().is_some_and(|emitted| emitted.next.get() > 0) && !node.is_due();
+            let grace = node.operator.grace().filter(|_| now >= 0 && !is_implied);
+            saved.extend(grace.map(|grace| (Mark::ClosedUntil.name(&node.id), grace.closed(now))));
+        }
+        saved
+    }
+
+    /// Restores the marks from the committed entries. `source_times` has the highest timestamp of each source.
+    pub fn restore_marks(&self, committed: &[(String, i64)], source_times: &[i64]) {
+        let marks = &self.context.marks;
+        marks.restore(committed, source_times);
+        let closed = marks.take(Mark::ClosedUntil);
+        for node in &self.clocks.timed {
+            if let Some((grace, time)) = node.operator.grace().zip(closed.get(&Mark::ClosedUntil.name(&node.id))) {
+                grace.close_until(*time);
+            }
+        }
     }
 }

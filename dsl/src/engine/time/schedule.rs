@@ -5,7 +5,7 @@
 //! operator and its rows, so it is the same after a restart.
 use std::cell::Cell;
 
-use super::{HasTime, TimedNode};
+use super::{Clocks, HasTime, TimedNode};
 use crate::engine::{ProcessError, Stamp, TaskGraph, mutants::is_injected};
 
 /// The scheduling state of an operator with due work.
@@ -84,7 +84,7 @@ pub(crate) enum InputOrigin {
     Results(usize),
 }
 
-impl TaskGraph {
+impl Clocks {
     fn scheduled(&self, origin: InputOrigin) -> impl Iterator<Item = (&TimedNode, &Scheduled)> {
         let all = self
             .timed
@@ -110,7 +110,7 @@ impl TaskGraph {
             let held = scheduled
                 .upstream_async_operators
                 .iter()
-                .filter_map(|n| self.async_operators[*n].operator.oldest_stamp());
+                .filter_map(|n| self.calls.nodes()[*n].operator.oldest_stamp());
             let held = held.filter(|_| !is_injected("DueWorkOvertakesCalls"));
             let until = held
                 .fold(limit, |until, (stamp, _)| until.min(stamp))
@@ -170,10 +170,7 @@ impl TaskGraph {
             node.enter(scheduled, stamp);
         }
     }
-}
 
-#[doc(hidden)]
-impl TaskGraph {
     /// Whether any operator of the lane is scheduled by stamp.
     pub fn has_schedule(&self, lane: usize) -> bool {
         self.scheduled(InputOrigin::Lane(Some(lane))).next().is_some()
@@ -208,11 +205,14 @@ impl TaskGraph {
         has_time: HasTime<'_>,
     ) -> Result<bool, Box<ProcessError>> {
         if let Some(DueUntil { lane, limit }) = due {
-            if self.run_earliest_due_work(InputOrigin::Lane(lane), limit, has_time)? {
+            if self
+                .clocks
+                .run_earliest_due_work(InputOrigin::Lane(lane), limit, has_time)?
+            {
                 return Ok(true);
             }
             if let Some((_, lane)) = record {
-                self.announce_next_stamp(InputOrigin::Lane(Some(lane)), limit);
+                self.clocks.announce_next_stamp(InputOrigin::Lane(Some(lane)), limit);
             }
         }
         if let Some((stamp, lane)) = record {

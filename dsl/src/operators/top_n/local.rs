@@ -117,7 +117,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         let punctuation = cx.schedule_steps(&self.node, Rc::new(step));
         self.resizing.replace(Some((Vec::new(), punctuation)));
         let this = Rc::downgrade(self);
-        cx.marks.rerankings.borrow_mut().push(Box::new(move |_| {
+        cx.marks.add_reranking(Box::new(move |_| {
             this.upgrade().is_some_and(|this| this.resizing.borrow().is_some())
         }));
         Ok(())

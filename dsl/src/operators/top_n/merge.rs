@@ -91,9 +91,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         self.resizing.replace(Some((Vec::new(), punctuation)));
         let (store, n) = (self.plan.store.clone(), self.n as i64);
         cx.marks
-            .rerankings
-            .borrow_mut()
-            .push(Box::new(move |marks| marks.get(Mark::MergedFor, &store) != Some(n)));
+            .add_reranking(Box::new(move |marks| marks.get(Mark::MergedFor, &store) != Some(n)));
         Ok(())
     }
 

@@ -343,7 +343,9 @@ impl Committer {
             self.cx.config.transaction_timeout,
         );
         let tasks = tasks.running();
-        let (call, location) = tasks.filter_map(|task| task.graph().take_longest_call()).max()?;
+        let (call, location) = tasks
+            .filter_map(|task| task.graph().context().take_longest_call())
+            .max()?;
         (self.cx.config.exactly_once() && step >= timeout / 2).then(|| {
             format!(
                 "work that a commit cannot interrupt took {step:.1?}, and its longest function call {call:.1?} ({location}); \

@@ -135,7 +135,7 @@ impl TaskExecutor {
                     work.made_progress |= moved;
                     continue;
                 }
-                if preparations.is_blocked_by_operators(id) || task.graph().has_stale_versions() {
+                if preparations.is_blocked_by_operators(id) || task.graph().context().has_stale_versions() {
                     continue;
                 }
                 let is_interleaved = !preparations.migrates_keys(id) && self.interleaving.includes(id);
@@ -164,7 +164,7 @@ impl TaskExecutor {
                 dropped.add(&task.newly_dropped());
                 self.cx
                     .metrics
-                    .add_fired_and_expired(task.graph().take_deadline_counts());
+                    .add_fired_and_expired(task.graph().deadlines().take_deadline_counts());
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;

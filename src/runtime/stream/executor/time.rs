@@ -52,5 +52,5 @@ pub(super) fn advance(
     // finishes, so no fetch would wake the thread. Report that work is left in that case too.
     let was_emitting = task.graph().is_emitting();
     task.advance_time(now.wall_ms, cx.stop.finished_stages(), || round.can_continue())?;
-    Ok((was_emitting || task.graph().is_emitting()) && !task.graph().is_full())
+    Ok((was_emitting || task.graph().is_emitting()) && !task.graph().calls().is_full())
 }

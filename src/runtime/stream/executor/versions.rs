@@ -20,20 +20,22 @@ impl TaskExecutor {
     /// Schedules a wake-up while a task waits, and warns about a long wait. Runs after each round.
     pub(super) fn watch_versions(&mut self, manager: &TaskManager, now: Now, work: &mut RoundOutcome) {
         let mut tasks = manager.running();
-        let waiting = tasks.find(|task| task.graph().has_stale_versions() || task.graph().awaited_version().is_some());
+        let waiting = tasks.find(|task| {
+            task.graph().context().has_stale_versions() || task.graph().context().awaited_version().is_some()
+        });
         let Some(task) = waiting else {
             self.versions.0 = None;
             return;
         };
         work.wake_by(now.elapsed + POLL);
         let since = *self.versions.0.get_or_insert(now.elapsed);
-        let message = if task.graph().has_stale_versions() {
+        let message = if task.graph().context().has_stale_versions() {
             STALE_WARNING
         } else {
             AHEAD_WARNING
         };
         if now.elapsed > since + WARN_AFTER && log_throttle::left_out(message).is_some() {
-            let (timestamp, complete_until) = (task.graph().awaited_version(), self.cx.complete_until.get());
+            let (timestamp, complete_until) = (task.graph().context().awaited_version(), self.cx.complete_until.get());
             tracing::warn!(task = &**task.name(), timestamp, complete_until, "{message}");
         }
     }

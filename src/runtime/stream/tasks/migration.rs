@@ -106,7 +106,7 @@ impl TaskManager {
         });
         let needs_backfill = plan_backfill(task, &self.backfills.stores(id), &self.cx)?;
         let mut mode = self.migrations.0.remove(&id).unwrap_or_default().mode;
-        let mut expired = task.graph().expired_results();
+        let mut expired = task.graph().clocks().expired_results();
         // Moving rows between partitions begins by processing pending input. A back-fill and expired results must both
         // come before any input, so neither can be combined with a move.
         if task.move_phase().is_some() && (needs_backfill || !expired.is_empty()) {
@@ -133,7 +133,7 @@ impl TaskManager {
             _ if needs_backfill => Some(OpenMode::Backfilling),
             _ if has_expired => Some(OpenMode::Retaining(expired)),
             OpenMode::Retaining(_) => None,
-            _ if task.graph().is_reranking() => {
+            _ if task.graph().marks().is_reranking() => {
                 mode = OpenMode::Reranking;
                 None
             }
@@ -155,13 +155,13 @@ impl TaskManager {
             };
             let is_done = match &migration.mode {
                 _ if migration.next.is_some() => true,
-                OpenMode::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
+                OpenMode::Retaining(all) => all.iter().all(|results| task.graph().clocks().has_emitted(results)),
                 OpenMode::Backfilling => {
                     let unfinished = backfill(task, &self.cx)?;
                     has_more_work |= unfinished;
                     !unfinished
                 }
-                OpenMode::Reranking => !task.graph().is_reranking(),
+                OpenMode::Reranking => !task.graph().marks().is_reranking(),
                 OpenMode::Plain => true,
             };
             if is_done && task.is_dirty() {
