@@ -191,7 +191,9 @@ impl MetricsRecorder {
             let mut task_snapshot = before.remove(&id).unwrap_or_default();
             task_snapshot.update(task, consumer, now.wall_ms);
             task_snapshot.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
-            task_snapshot.paused_for = task.and_then(|task| task.paused_for(now.elapsed)).unwrap_or_default();
+            task_snapshot.paused_for = task
+                .and_then(|task| task.pause.duration(now.elapsed))
+                .unwrap_or_default();
             snapshot.tasks.insert(id, task_snapshot);
         }
     }

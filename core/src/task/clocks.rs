@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    CommittedMetadata, LoggedStore, Task,
+    CommittedMetadata, LoggedStore,
     input::Input,
     metadata::{Clocks, OperatorValues, take},
 };
@@ -34,7 +34,7 @@ pub(super) struct ClockLog {
     logged: BTreeMap<StoreIndex, Vec<u8>>,
     refreshed_ms: i64,
     /// Whether the task has done work that may have changed the clocks since they were logged.
-    pub(super) may_have_changed: bool,
+    may_have_changed: bool,
 }
 
 impl ClockLog {
@@ -54,6 +54,45 @@ impl ClockLog {
         // The changelog of a store from an earlier release has no clocks. Log them without waiting for a record.
         log.may_have_changed = log.logged.values().any(Vec::is_empty);
         Ok(log)
+    }
+
+    pub(super) fn record_work(&mut self, has_worked: bool) {
+        self.may_have_changed |= has_worked;
+    }
+
+    /// Writes the clocks that have changed to the changelogs. Returns whether there were any.
+    pub(super) fn write(
+        &mut self,
+        graph: &TaskGraph,
+        stores: &[LoggedStore],
+        rewound: Option<i64>,
+        wall_ms: i64,
+    ) -> Result<bool> {
+        if !std::mem::take(&mut self.may_have_changed) {
+            return Ok(false);
+        }
+        let is_refresh_due = wall_ms.saturating_sub(self.refreshed_ms) >= REFRESH_INTERVAL_MS;
+        if is_refresh_due {
+            self.refreshed_ms = wall_ms;
+        }
+        let mut has_written = false;
+        for store in stores {
+            let Some(logged) = self.logged.get_mut(&store.store) else {
+                continue;
+            };
+            // An operator that has seen no record leaves its changelog empty.
+            let newest = clocks_of(graph, store).map(|(_, clock)| clock.newest).max();
+            let Some(newest) = newest.filter(|newest| *newest >= 0) else {
+                continue;
+            };
+            let bytes = encode(rewound, clocks_of(graph, store));
+            if is_refresh_due || bytes != *logged {
+                let written = graph.state().log_clocks(store.store, &bytes, newest.min(wall_ms));
+                written.map_err(|e| clock_error("written", e))?;
+                (*logged, has_written) = (bytes, true);
+            }
+        }
+        Ok(has_written)
     }
 
     /// Returns the logged clocks by the hash of their ID. `rewound` is the `rewind_stream_time` value in the offset
@@ -116,38 +155,6 @@ fn decode(bytes: &[u8]) -> Option<(i64, Vec<(u32, SavedClock)>)> {
         ));
     }
     Some((rewound, clocks))
-}
-
-impl Task {
-    /// Writes the clocks that have changed to the changelogs. Returns whether there were any.
-    pub(super) fn log_clocks(&mut self, wall_ms: i64) -> Result<bool> {
-        let log = &mut self.clock_log;
-        if !std::mem::take(&mut log.may_have_changed) {
-            return Ok(false);
-        }
-        let is_refresh_due = wall_ms.saturating_sub(log.refreshed_ms) >= REFRESH_INTERVAL_MS;
-        if is_refresh_due {
-            log.refreshed_ms = wall_ms;
-        }
-        let mut has_written = false;
-        for store in &self.logged {
-            let Some(logged) = log.logged.get_mut(&store.store) else {
-                continue;
-            };
-            // An operator that has seen no record leaves its changelog empty.
-            let newest = clocks_of(&self.graph, store).map(|(_, clock)| clock.newest).max();
-            let Some(newest) = newest.filter(|newest| *newest >= 0) else {
-                continue;
-            };
-            let bytes = encode(self.time.rewound, clocks_of(&self.graph, store));
-            if is_refresh_due || bytes != *logged {
-                let written = self.graph.state().log_clocks(store.store, &bytes, newest.min(wall_ms));
-                written.map_err(|e| clock_error("written", e).task(self.name.clone()))?;
-                (*logged, has_written) = (bytes, true);
-            }
-        }
-        Ok(has_written)
-    }
 }
 
 pub(super) fn clock_error(verb: &str, error: StateError) -> Error {

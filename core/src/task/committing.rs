@@ -25,9 +25,10 @@ impl Task {
             (input.recommit, has_offsets) = (false, true);
         }
         let progress = self.inputs.iter().map(Input::progress);
+        let sources = self.inputs.iter().filter_map(Input::log_position);
         CommitSnapshot {
             progress: progress.map(|input| (input.processed, input.newest_ms)).collect(),
-            sources: (self.logs.has_stores && (self.dirty || has_offsets)).then(|| self.source_positions()),
+            sources: (self.logs.has_stores && (self.dirty || has_offsets)).then(|| sources.collect()),
             was_dirty: std::mem::take(&mut self.dirty),
         }
     }
@@ -39,12 +40,18 @@ impl Task {
     /// Under exactly-once, call it after flushing the caches, so that the records are in the transaction. Otherwise
     /// call it after the commit has succeeded, because the records must never be ahead of the committed offsets.
     pub fn log_progress(&mut self, in_transaction: bool, wall_ms: i64) -> Result<bool> {
-        self.clock_log.may_have_changed |= if in_transaction {
+        self.clock_log.record_work(if in_transaction {
             self.dirty
         } else {
             self.committed_work
+        });
+        let mut has_written = match &self.order {
+            Some(order) => order.log_checkpoints(&mut self.inputs, &self.logs)?,
+            None => false,
         };
-        let has_written = self.log_checkpoints()? | self.log_clocks(wall_ms)?;
+        let stores = self.changelogs.stores();
+        let has_clocks = self.clock_log.write(&self.graph, stores, self.time.rewound, wall_ms);
+        has_written |= has_clocks.map_err(|e| e.task(self.name.clone()))?;
         // A dirty task commits an offset. Without an offset, the group coordinator could not fence the transaction.
         self.dirty |= has_written && in_transaction;
         self.awaits_flush = has_written && !in_transaction;
@@ -75,24 +82,18 @@ impl Task {
         let is_staged = self.commit_snapshot.is_some() && !is_injected(Mutant::LaterWritesCommitted);
         let snapshot = self.commit_snapshot.take().unwrap_or_else(|| self.take_snapshot());
         positions.retain(|_| !self.moving.shares_changelogs);
-        self.advance_changelogs(&positions)?;
+        let advanced = self.changelogs.advance(&positions, self.id().partition);
+        advanced.map_err(|e| e.task(self.name.clone()))?;
         self.committed_work = snapshot.was_dirty;
         let state = self.graph.state();
         if let Some(sources) = &snapshot.sources {
-            state.note(Lineage::NOTE, &self.lineage_at(sources).to_bytes());
+            let lineage = self.changelogs.lineage_at(&self.logs, sources);
+            state.note(Lineage::NOTE, &lineage.to_bytes());
         }
         for input in &mut self.inputs {
             input.committed = input.attempted.take().or(input.committed.take());
         }
-        for (store, topic) in &self.source_changelogs {
-            let input = self.inputs.iter().find(|input| input.partition.topic == *topic);
-            if let Some(offset) = input.and_then(Input::committed_offset) {
-                // This store was restored from its source topic. Its checkpoint stays an offset of that topic until
-                // the task is reopened, even if a new changelog has been backfilled meanwhile.
-                positions.retain(|(logged, _)| logged != store);
-                positions.push((*store, offset));
-            }
-        }
+        self.changelogs.add_source_offsets(&self.inputs, &mut positions);
         if snapshot.was_dirty || snapshot.sources.is_some() || !positions.is_empty() {
             let written = match is_staged {
                 true => state.commit_staged(&positions),
@@ -113,17 +114,5 @@ impl Task {
         Error::new(ErrorKind::State, "the state cannot be written")
             .task(self.name.clone())
             .caused_by(error)
-    }
-
-    /// Updates the changelog positions, and fails if one has moved backwards.
-    fn advance_changelogs(&mut self, positions: &[(StoreIndex, i64)]) -> Result<()> {
-        let partition = self.id().partition;
-        for (store, position) in positions {
-            if let Some(logged) = self.logged.iter_mut().find(|l| l.store == *store) {
-                let advanced = logged.advance(*position, partition);
-                advanced.map_err(|e| e.task(self.name.clone()))?;
-            }
-        }
-        Ok(())
     }
 }

@@ -175,27 +175,6 @@ impl Task {
         }
     }
 
-    pub(super) fn source_positions(&self) -> Vec<LogPosition> {
-        self.inputs.iter().filter_map(Input::log_position).collect()
-    }
-
-    /// Returns the lineage to store in the database: these source positions, and the last committed changelog
-    /// positions.
-    pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
-        let opened = &self.logs.opened;
-        let changelogs = self.logged.iter().filter_map(|store| {
-            let mut log = opened.position(&store.changelog)?;
-            log.offset = store.position.unwrap_or(0);
-            Some(log)
-        });
-        Lineage {
-            logs: changelogs
-                .chain(sources.iter().chain(&self.logs.coverage).copied())
-                .collect(),
-            ..*opened
-        }
-    }
-
     /// Compares `fetched_id`, the topic ID of a fetch, with the topic ID that the input's position refers to.
     pub fn check_log(&mut self, index: usize, fetched_id: Option<LogId>) -> Result<Resume> {
         let Some(input) = self.inputs.get_mut(index) else {

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{CommittedInput, Lineage, LogPosition, Task, metadata::OffsetMetadata};
+use super::{CommittedInput, Lineage, LogPosition, TaskLogs, input::Input, metadata::OffsetMetadata};
 use crate::{
     error::{Error, ErrorKind, Result},
     state::StoreIndex,
@@ -30,7 +30,7 @@ impl LoggedStore {
     }
 
     /// Records the changelog position after a commit, and fails if it has moved backwards.
-    pub(super) fn advance(&mut self, position: i64, partition: i32) -> Result<()> {
+    fn advance(&mut self, position: i64, partition: i32) -> Result<()> {
         match self.position.replace(position) {
             Some(before) if position < before => {
                 let message =
@@ -43,7 +43,7 @@ impl LoggedStore {
 }
 
 /// Returns the changelog positions for the offset metadata. `opened` has the topic IDs.
-fn positions(stores: &[LoggedStore], opened: &Lineage) -> Vec<LogPosition> {
+pub(super) fn positions(stores: &[LoggedStore], opened: &Lineage) -> Vec<LogPosition> {
     let (written, empty): (Vec<_>, Vec<_>) = stores.iter().partition(|store| store.has_records());
     let position = |store: &LoggedStore| {
         let id = opened.position(&store.changelog).and_then(|log| log.id);
@@ -57,10 +57,59 @@ fn positions(stores: &[LoggedStore], opened: &Lineage) -> Vec<LogPosition> {
         .collect()
 }
 
-impl Task {
-    /// Returns the positions of the changelogs as of the last commit.
-    pub(super) fn changelog_positions(&self) -> Vec<LogPosition> {
-        positions(&self.logged, &self.logs.opened)
+/// The changelogs of a task, with their positions as of the last commit.
+pub(super) struct Changelogs {
+    logged: Vec<LoggedStore>,
+    /// Stores whose changelog is a source topic, with the topic.
+    in_source: Vec<(StoreIndex, Arc<str>)>,
+}
+
+impl Changelogs {
+    pub(super) fn new(logged: Vec<LoggedStore>, in_source: Vec<(StoreIndex, Arc<str>)>) -> Self {
+        Self { logged, in_source }
+    }
+
+    pub(super) fn stores(&self) -> &[LoggedStore] {
+        &self.logged
+    }
+
+    /// Updates the positions, and fails if one has moved backwards.
+    pub(super) fn advance(&mut self, positions: &[(StoreIndex, i64)], partition: i32) -> Result<()> {
+        for (store, position) in positions {
+            if let Some(logged) = self.logged.iter_mut().find(|l| l.store == *store) {
+                logged.advance(*position, partition)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_source_offsets(&self, inputs: &[Input], positions: &mut Vec<(StoreIndex, i64)>) {
+        for (store, topic) in &self.in_source {
+            let input = inputs.iter().find(|input| input.partition.topic == *topic);
+            if let Some(offset) = input.and_then(Input::committed_offset) {
+                // This store was restored from its source topic. Its checkpoint stays an offset of that topic until
+                // the task is reopened, even if a new changelog has been backfilled meanwhile.
+                positions.retain(|(logged, _)| logged != store);
+                positions.push((*store, offset));
+            }
+        }
+    }
+
+    /// Returns the lineage to store in the database: these source positions, and the last committed changelog
+    /// positions.
+    pub(super) fn lineage_at(&self, logs: &TaskLogs, sources: &[LogPosition]) -> Lineage {
+        let opened = &logs.opened;
+        let changelogs = self.logged.iter().filter_map(|store| {
+            let mut log = opened.position(&store.changelog)?;
+            log.offset = store.position.unwrap_or(0);
+            Some(log)
+        });
+        Lineage {
+            logs: changelogs
+                .chain(sources.iter().chain(&logs.coverage).copied())
+                .collect(),
+            ..*opened
+        }
     }
 }
 

@@ -84,7 +84,7 @@ impl Task {
             };
         }
         if carriers.1 == Some(n) {
-            metadata.changelogs = self.changelog_positions();
+            metadata.changelogs = super::logged::positions(self.changelogs.stores(), &self.logs.opened);
         }
         let marks = self.graph.saved_marks(carriers.0 == Some(n));
         metadata.operators.named.extend(marks);

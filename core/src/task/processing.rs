@@ -19,7 +19,7 @@ impl Task {
         now: Duration,
         mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
-        if self.graph.is_emitting() || self.paused_since.is_some() {
+        if self.graph.is_emitting() || self.pause.is_active() {
             return Ok((0, None));
         }
         let mut should_continue = |graph: &TaskGraph| should_continue(graph) && !graph.is_emitting();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{SourceIndex, TopicRef, repeats},
+    dsl::engine::{SourceIndex, TaskGraph, TopicRef, repeats},
     error::{Error, ErrorKind, Result},
 };
 
@@ -32,6 +32,11 @@ pub struct Pending {
 }
 
 impl Pending {
+    fn of_graph(graph: &TaskGraph) -> Option<Self> {
+        let (is_due, open_stage) = graph.clocks().pending_results()?;
+        Some(Self { is_due, open_stage })
+    }
+
     /// Reads the value from offset metadata. Returns `None` if the offset was committed by an earlier version or by a
     /// task without windows.
     pub fn of_offset(metadata: &str) -> Option<Self> {
@@ -81,11 +86,21 @@ impl TaskTime {
         self.external_inputs.clear();
     }
 
-    /// Records that a source of an ordered topology has reached `time`, from which the idle delay is already
-    /// subtracted.
+    /// Records that a source has reached `time`, from which the idle delay is already subtracted.
     pub(super) fn advance_source_time(&mut self, source: SourceIndex, time: i64) {
         if let Some(reached) = self.sources.get_mut(source.0 as usize) {
             *reached = time.max(*reached);
+        }
+    }
+
+    /// Advances idle time to the time of the end offset lookup, once the task has reached those offsets.
+    fn advance_idle_time(&mut self, inputs: &[Input]) {
+        let has_reached = |(n, end): (&usize, &i64)| inputs[*n].position >= Some(*end);
+        let are_reached = |ends: &mut EndOffsets| self.external_inputs.iter().zip(&ends.offsets).all(has_reached);
+        if let Some((ends, delay)) = self.ends.take_if(are_reached).zip(self.delay_ms) {
+            for n in self.external_inputs.clone() {
+                self.advance_source_time(inputs[n].source, ends.wall_ms.saturating_sub(delay));
+            }
         }
     }
 }
@@ -165,14 +180,9 @@ impl Task {
         Ok(())
     }
 
-    fn pending_output(&self) -> Option<Pending> {
-        let (is_due, open_stage) = self.graph().clocks().pending_results()?;
-        Some(Pending { is_due, open_stage })
-    }
-
     /// Returns the unfinished work for the metadata of a commit.
     pub(super) fn report_work(&mut self) -> UnfinishedWork {
-        let pending = self.pending_output();
+        let pending = Pending::of_graph(&self.graph);
         if self.is_dirty() || pending.is_some_and(|pending| pending.is_due) {
             self.time.reported = pending;
         }
@@ -214,14 +224,14 @@ impl Task {
 
     /// Records that all records of an ordered source before the time `promise` have been processed.
     pub fn promise_time(&mut self, source: SourceIndex, promise: i64) {
-        if let (Some(delay), Some(time)) = (self.time.delay_ms, self.time.sources.get_mut(source.0 as usize)) {
-            *time = promise.saturating_sub(delay).max(*time);
+        if let Some(delay) = self.time.delay_ms {
+            self.time.advance_source_time(source, promise.saturating_sub(delay));
         }
     }
 
     /// Emits due results while `has_time` returns true, and closes all windows of the first `finished` stages.
     pub fn advance_time(&mut self, wall_ms: i64, finished: u32, mut has_time: impl FnMut() -> bool) -> Result<()> {
-        self.advance_idle_time();
+        self.time.advance_idle_time(&self.inputs);
         let latest = wall_ms.saturating_sub(self.time.delay_ms.unwrap_or(0));
         let times: Vec<i64> = self.time.sources.iter().map(|time| latest.min(*time)).collect();
         let worked = self.graph().clocks().advance_time(&times, finished, &mut has_time);
@@ -233,26 +243,10 @@ impl Task {
             .is_some_and(|reported| self.graph().clocks().next_due_time().is_none_or(|due| due > reported));
         if worked.map_err(|e| self.failure(*e))?
             || has_passed
-            || (is_awaited && self.time.reported != self.pending_output())
+            || (is_awaited && self.time.reported != Pending::of_graph(&self.graph))
         {
             self.require_commit();
         }
         Ok(())
-    }
-
-    /// Advances idle time to the time of the end offset lookup, once the task has reached those offsets.
-    fn advance_idle_time(&mut self) {
-        let Some(ends) = &self.time.ends else { return };
-        let inputs = || self.time.external_inputs.iter().map(|n| &self.inputs[*n]);
-        if inputs()
-            .zip(&ends.offsets)
-            .all(|(input, end)| input.position >= Some(*end))
-        {
-            let (wall_ms, sources) = (ends.wall_ms, inputs().map(|input| input.source).collect::<Vec<_>>());
-            sources
-                .into_iter()
-                .for_each(|source| self.promise_time(source, wall_ms));
-            self.time.ends = None;
-        }
     }
 }

@@ -10,7 +10,7 @@
 use std::rc::Rc;
 
 use super::{
-    Checkpoint, ChunkStore, InputOrder, Merge, Stamp,
+    Checkpoint, ChunkStore, InputOrder, Merge, Stamp, TaskOrder,
     stamp::{Content, Stamped, WriterId},
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
     dsl::engine::repeats,
     error::Result,
     state::Headers,
-    task::{Task, TaskLogs, input::Input, metadata::take},
+    task::{TaskLogs, input::Input, metadata::take},
 };
 
 /// The header that carries a checkpoint. Its value is `cluster(4) read(8)`, followed by the other fields.
@@ -110,12 +110,11 @@ impl Input {
     }
 }
 
-impl Task {
+impl TaskOrder {
     /// Writes the checkpoint of each merge that may have processed records beyond its offset. Returns whether any did.
-    pub(in crate::task) fn log_checkpoints(&mut self) -> Result<bool> {
-        let Some(order) = &self.order else { return Ok(false) };
+    pub(in crate::task) fn log_checkpoints(&self, inputs: &mut [Input], logs: &TaskLogs) -> Result<bool> {
         let mut has_written = false;
-        for input in &mut self.inputs {
+        for input in inputs {
             let InputOrder::Merge(merge) = &mut input.order else {
                 continue;
             };
@@ -124,7 +123,7 @@ impl Task {
             }
             let checkpoint = merge.checkpoint();
             if input.position < Some(checkpoint.skip_below) {
-                let (cluster, headers) = (self.logs.opened.cluster.to_be_bytes(), Headers::new());
+                let (cluster, headers) = (logs.opened.cluster.to_be_bytes(), Headers::new());
                 let bytes = [
                     &cluster[..],
                     &checkpoint.read_offset.to_be_bytes(),
@@ -132,11 +131,11 @@ impl Task {
                 ]
                 .concat();
                 headers.add(HEADER, Some(&bytes));
-                let marker = order
+                let marker = self
                     .collector
                     .stamper
                     .encode(READER_WRITER_ID, Stamp::default(), Content::Marker(-1));
-                order.collector.send_to_input(&input.partition, &marker, &headers)?;
+                self.collector.send_to_input(&input.partition, &marker, &headers)?;
                 has_written = true;
             }
         }

@@ -83,7 +83,7 @@ impl TaskExecutor {
     fn begin_round(&mut self, manager: &mut TaskManager, now: Now) {
         self.output.wall_ms.set(now.wall_ms);
         for task in manager.running_mut() {
-            task.check_backlog(now.elapsed);
+            task.pause.update(task.graph().state().is_behind(), now.elapsed);
             // After a pause, the previous round's clock would make current records seem to be from the future.
             task.graph().context().set_wall_clock(now.wall_ms);
         }
@@ -127,7 +127,7 @@ impl TaskExecutor {
                 let Some(task) = task.filter(|_| !round.is_over && !preparations.is_blocked_by_keys(id)) else {
                     continue;
                 };
-                if let Some(at) = task.paused_until(now.elapsed) {
+                if let Some(at) = task.pause.next_check(now.elapsed) {
                     work.wake_by(at);
                     continue;
                 }
