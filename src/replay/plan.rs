@@ -13,7 +13,7 @@ use super::{
 use crate::{
     StreamsConfig,
     cluster::{TaskId, layout},
-    dsl::engine::{SourceIndex, Subtopology, TopicRef, Topology},
+    dsl::engine::{SourceIndex, Subtopology, TopicRef, Topology, lane_steps},
     error::{Error, ErrorKind, Result},
     runtime::{patterns::Patterns, topology::describe},
 };
@@ -273,30 +273,9 @@ impl Plan {
                 None => {}
             }
         }
-        let mut unscheduled: Vec<usize> = (0..self.lanes.len()).collect();
-        while !unscheduled.is_empty() {
-            let waits = |lane: usize, only_planned: bool| {
-                let mut edges = upstream[lane].iter();
-                edges.any(|(from, is_planned)| unscheduled.contains(from) && (*is_planned || !only_planned))
-            };
-            let mut step: Vec<usize> = unscheduled
-                .iter()
-                .copied()
-                .filter(|lane| !waits(*lane, false))
-                .collect();
-            if step.is_empty() {
-                self.has_cycle = true;
-                step.push(
-                    unscheduled
-                        .iter()
-                        .copied()
-                        .find(|lane| !waits(*lane, true))
-                        .unwrap_or(unscheduled[0]),
-                );
-            }
-            unscheduled.retain(|lane| !step.contains(lane));
-            self.steps.push(step);
-        }
+        let (steps, has_cycle) = lane_steps(&upstream);
+        self.steps = steps;
+        self.has_cycle |= has_cycle;
         self.plan_round_sharing(&upstream);
     }
 

@@ -10,8 +10,8 @@ use std::{
 
 use super::queues::QueuedRecord;
 use crate::{
-    engine::{DueUntil, ProcessError, SourceIndex, Stamp, TaskGraph, TopicRef},
-    topology::Topology,
+    engine::{DueUntil, ProcessError, SourceIndex, Stamp, TaskGraph, TopicRef, lane_steps},
+    topology::{Lane, Topology},
 };
 
 /// The topic number in the stamps of all events, so that only their sequence breaks ties.
@@ -28,10 +28,17 @@ struct Position {
     sequence: u64,
 }
 
+/// The parts of a [`Position`] that are fixed for a source.
+struct Source {
+    lane: Option<usize>,
+    lanes: usize,
+    input: Option<usize>,
+    /// The number of each lane as a writer of the topic.
+    writers: Vec<Option<u16>>,
+}
+
 pub(super) struct DriverClock {
-    topology: Topology,
-    /// The topic of each source, and its lane if it has one.
-    sources: Vec<(TopicRef, Option<usize>)>,
+    sources: Vec<Source>,
     /// All lanes, upstream first.
     lanes: Vec<usize>,
     held: RefCell<BTreeMap<Position, (SourceIndex, Box<QueuedRecord>)>>,
@@ -44,11 +51,26 @@ impl DriverClock {
     /// Creates the clock, or returns `None` if the topology has nothing to order.
     pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
         let plan = topology.order_plan();
-        let sources = graph.sources().iter().map(|topic| (topic.clone(), plan.lane_of(topic)));
-        (!plan.lanes.is_empty()).then(|| Self {
-            topology: topology.clone(),
-            sources: sources.collect(),
-            lanes: plan.lanes_upstream_first(),
+        let upstream = |lane: &Lane| {
+            let writers = plan.writers.iter().filter(|writer| lane.topics.contains(&writer.topic));
+            Vec::from_iter(writers.flat_map(|writer| &writer.lanes).map(|lane| (*lane, true)))
+        };
+        let lanes = lane_steps(&Vec::from_iter(plan.lanes.iter().map(upstream))).0.concat();
+        let source = |topic: &TopicRef| {
+            let lane = plan.lane_of(topic);
+            let reader = lanes.iter().position(|other| Some(*other) == lane);
+            let writer = |lane| plan.writers_of(topic).find(|(_, writer)| writer.lanes.contains(&lane));
+            Source {
+                lane,
+                lanes: reader.map_or(lanes.len(), |index| index + 1),
+                input: plan.sources.iter().position(|other| other == topic),
+                writers: (0..lanes.len()).map(|lane| Some(writer(lane)?.0)).collect(),
+            }
+        };
+        let sources = graph.sources().iter().map(source).collect();
+        (!lanes.is_empty()).then(|| Self {
+            sources,
+            lanes,
             held: RefCell::default(),
             sequence: Cell::new(0),
             time: Cell::new(-1),
@@ -57,20 +79,16 @@ impl DriverClock {
     }
 
     pub(super) fn lane(&self, source: SourceIndex) -> Option<usize> {
-        self.sources.get(source.0 as usize)?.1
+        self.sources.get(source.0 as usize)?.lane
     }
 
     pub(super) fn hold(&self, source: SourceIndex, record: Box<QueuedRecord>) {
-        let (plan, (topic, lane)) = (self.topology.order_plan(), &self.sources[source.0 as usize]);
-        let reader = self.lanes.iter().position(|other| Some(*other) == *lane);
-        let writer = plan
-            .writers_of(topic)
-            .find(|(_, writer)| writer.lanes.contains(&record.lane));
+        let reader = &self.sources[source.0 as usize];
         let position = Position {
             stamp: record.stamp,
-            lanes: reader.map_or(self.lanes.len(), |index| index + 1),
-            input: plan.sources.iter().position(|other| other == topic),
-            writer: writer.map(|(number, _)| number),
+            lanes: reader.lanes,
+            input: reader.input,
+            writer: reader.writers.get(record.lane).copied().flatten(),
             sequence: self.sequence.replace(self.sequence.get() + 1),
         };
         self.held.borrow_mut().insert(position, (source, record));

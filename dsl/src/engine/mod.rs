@@ -23,6 +23,7 @@ pub(crate) mod heap;
 pub(crate) mod history;
 mod inherited;
 mod key_reuse;
+mod lanes;
 pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
@@ -78,6 +79,7 @@ pub use self::{
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},
+    lanes::lane_steps,
     marks::Marks,
     options::{GraphOptions, GraphPart},
     partitioning::{murmur2, partition_of_hash},

@@ -66,22 +66,6 @@ impl OrderPlan {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
     }
 
-    /// Returns all lanes, each after those that write its topics.
-    pub(crate) fn lanes_upstream_first(&self) -> Vec<usize> {
-        let mut depths = vec![0; self.lanes.len()];
-        // No path is longer than the number of lanes.
-        for _ in &self.lanes {
-            for (index, lane) in self.lanes.iter().enumerate() {
-                let writers = self.writers.iter().filter(|writer| lane.topics.contains(&writer.topic));
-                let upstream = writers.flat_map(|writer| &writer.lanes);
-                depths[index] = upstream.map(|lane| depths[*lane] + 1).max().unwrap_or(0);
-            }
-        }
-        let mut lanes = Vec::from_iter(0..self.lanes.len());
-        lanes.sort_by_key(|lane| depths[*lane]);
-        lanes
-    }
-
     /// Returns the writers of a topic with their IDs. Each record in the topic carries the ID of its writer.
     pub fn writers_of<'a>(&'a self, topic: &'a TopicRef) -> impl Iterator<Item = (u16, &'a Writer)> {
         (0..).zip(self.writers.iter().filter(move |writer| writer.topic == *topic))
