@@ -1,6 +1,7 @@
 //! Tests `Replay`, which runs a topology over finite input without a broker. Here the input and output are in memory.
 //! A replay cuts its input into batches, called *rounds*, and processes one round after the other.
 
+mod cycles;
 mod errors;
 mod foreign_keys;
 mod operators;

@@ -1,0 +1,24 @@
+//! Replays in which records return to their task through a repartition topic, while time changes a table there.
+use millstream::prelude::*;
+
+use super::{ordered, results};
+
+fn expiring(stream: &KStream<i64, i64>, ttl_ms: u64) -> KTable<i64, i64> {
+    stream.to_table_with(Materialized::<i64, i64>::named(&*format!("for-{ttl_ms}-ms")).ttl(millis(ttl_ms)))
+}
+
+/// Replays two rows that are further apart than any TTL, and returns the values of the results.
+fn values(topology: &Topology) -> Vec<i64> {
+    let found = results(topology, &[("in", &[(1, 5, 1_000), (2, 7, 1_100)])]);
+    found.iter().map(|row| row.1).collect()
+}
+
+#[test]
+fn the_results_of_a_row_return_before_time_advances() {
+    let topology = ordered(|builder| {
+        let stream = builder.stream::<i64, i64>("in");
+        let table = expiring(&stream, 10);
+        stream.repartition().join(&table, |value, row| value * row).to("out");
+    });
+    assert_eq!(values(&topology), [25, 49]);
+}
