@@ -104,10 +104,15 @@ impl<'scope> Rounds<'scope> {
     pub(super) fn run(mut self, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
         let limit = loop {
             let (round, last_row) = self.read_round()?;
-            if let Some(limit) = last_row.filter(|_| self.plan.has_cycle) {
-                // The results of a row must return before time advances to the next row, or they could be late.
+            let mut stop = match last_row.filter(|_| self.plan.has_cycle) {
+                None => self.next_stop(&round)?,
+                row => row,
+            };
+            // The results of a row or of due work must return before time advances, or they could be late.
+            while let Some(limit) = stop {
                 let (times, finished) = (round.times.clone(), 0);
                 self.process(&Arc::new(Round { limit, times, finished }))?;
+                stop = self.next_stop(&round)?.filter(|next| *next > limit);
             }
             let round = Arc::new(round);
             self.process(&round)?;
@@ -130,6 +135,25 @@ impl<'scope> Rounds<'scope> {
             self.process(&Arc::new(Round { limit, times, finished }))?;
         }
         Ok(self.close()?)
+    }
+
+    /// In a topology with a cycle, returns the stamp of the earliest time-driven work before the end of the round.
+    fn next_stop(&self, round: &Round) -> Result<Option<Stamp>> {
+        if !self.plan.has_cycle {
+            return Ok(None);
+        }
+        // Upstream lanes come first, so that no clock passes work whose results it has yet to receive.
+        let mut earliest = round.limit;
+        for &lane in self.plan.steps.iter().flatten() {
+            for index in self.plan.lanes[lane].tasks.clone() {
+                if self.statuses[index].due <= earliest.time()
+                    && let Some(task) = self.worker.task(index)
+                {
+                    earliest = task.next_work(lane, round, earliest)?;
+                }
+            }
+        }
+        Ok((earliest < round.limit).then_some(earliest))
     }
 
     /// Finds the input whose next row has the lowest stamp. Returns (stamp, index in `readers`, whether the row is for
@@ -163,11 +187,13 @@ impl<'scope> Rounds<'scope> {
             let Some((stamp, index, is_global)) = self.next_row() else {
                 break Stamp::after(times.last().copied().unwrap_or(-1));
             };
+            // With a cycle, the work that is due between a global row and this row needs its own stops.
+            let must_be_first = self.plan.has_cycle && !is_global && !times.is_empty();
             if times.last() != Some(&stamp.time()) {
                 times.push(stamp.time());
             }
             let is_full = rows >= self.round_rows || RoundSize { rows, bytes }.reaches(self.paging.limit());
-            if is_full || (is_global && times.len() > 1) {
+            if is_full || must_be_first || (is_global && times.len() > 1) {
                 break stamp;
             }
             let reader = &mut self.readers[index];

@@ -94,6 +94,11 @@ impl<'a> Worker<'a> {
         }
     }
 
+    /// Returns a task that this worker has opened.
+    pub(super) fn task(&self, index: usize) -> Option<&ReplayTask> {
+        self.tasks[index].as_ref().map(|open| &open.task)
+    }
+
     /// Runs the jobs in order, and stops after the first one that fails.
     pub(super) fn run(&mut self, round: &Round, jobs: Vec<Job>) -> Vec<JobResult> {
         let mut done: Vec<JobResult> = Vec::with_capacity(jobs.len());

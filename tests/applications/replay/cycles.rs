@@ -22,3 +22,25 @@ fn the_results_of_a_row_return_before_time_advances() {
     });
     assert_eq!(values(&topology), [25, 49]);
 }
+
+#[test]
+fn the_results_of_due_work_return_before_later_work() {
+    let topology = ordered(|builder| {
+        let stream = builder.stream::<i64, i64>("in");
+        let (short, long) = (expiring(&stream, 10), expiring(&stream, 20));
+        let changes = short.to_stream().map_values(|row| row.unwrap_or(-1));
+        changes.repartition().join(&long, |value, row| value * row).to("out");
+    });
+    assert_eq!(values(&topology), [25, -5, 49]);
+}
+
+#[test]
+fn due_work_downstream_precedes_later_work_upstream() {
+    let topology = ordered(|builder| {
+        let stream = builder.stream::<i64, i64>("in");
+        let (short, long) = (expiring(&stream.repartition(), 10), expiring(&stream, 20));
+        let changes = short.to_stream().map_values(|row| row.unwrap_or(-1));
+        changes.join(&long, |value, row| value * row).to("out");
+    });
+    assert_eq!(values(&topology), [25, -5, 49]);
+}

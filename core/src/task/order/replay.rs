@@ -147,6 +147,18 @@ impl ReplayTask {
         times.into_iter().flatten().min().unwrap_or(i64::MAX)
     }
 
+    /// Returns the stamp of a lane's next due work or wall-clock punctuation, or `limit` if that is lower. The lane
+    /// must receive no more records below `limit`.
+    pub fn next_work(&self, lane: usize, round: &Round, limit: Stamp) -> Result<Stamp> {
+        if self.lanes.iter().all(|own| own.number != lane) {
+            return Ok(limit);
+        }
+        let limit = self.next_tick(round).map_or(limit, |tick| tick.min(limit));
+        let outlook = self.graph.clocks().due_outlook(lane, limit);
+        let (_, due) = outlook.map_err(|e| self.failure(*e))?;
+        Ok(due.min(limit))
+    }
+
     /// Does all work of a lane up to the limit of the round. `wait` blocks until an async call may have ended.
     pub fn run(&mut self, lane: usize, round: &Round, wait: &dyn Fn(), after_step: AfterStep<'_>) -> Result<()> {
         let Some(index) = self.lanes.iter().position(|own| own.number == lane) else {
