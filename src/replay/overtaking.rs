@@ -17,7 +17,8 @@ pub(super) enum RoundSharing {
     /// Each row changes only the state of its own key. Such rows may share a round if their keys are all different.
     AmongOtherKeys,
     /// Each row needs a round of its own, because the row may update a key twice. The join may then send its
-    /// subscription again, and no later row may overtake that subscription.
+    /// subscription again, and no later row may overtake that subscription. The same restriction keeps a row from
+    /// overtaking the responses that time triggers, as when a row of the right table expires.
     Alone,
 }
 
@@ -30,6 +31,15 @@ pub(super) fn round_sharing_by_lane(
     lanes: &[(usize, u32)],
     upstream: &[Vec<usize>],
 ) -> Option<Vec<RoundSharing>> {
+    let mut follows_time = vec![false; lanes.len()];
+    for &(lane, _) in lanes {
+        let acts_on_time = topology
+            .order_plan()
+            .lanes
+            .get(lane)
+            .is_some_and(|lane| lane.acts_on_time);
+        follows_time[lane] = acts_on_time || upstream[lane].iter().any(|writer| follows_time[*writer]);
+    }
     let mut sharing = vec![RoundSharing::Anywhere; lanes.len()];
     for (position, &(lane, subtopology)) in lanes.iter().enumerate().rev() {
         let count_in_subtopology =
@@ -44,7 +54,8 @@ pub(super) fn round_sharing_by_lane(
             .get(lane)
             .filter(|lane| !lane.acts_on_time)?;
         if sharing[lane] == RoundSharing::Anywhere {
-            sharing[lane] = match planned.is_separate && count_in_subtopology(lanes) == 2 {
+            let is_timed = lanes.iter().any(|(n, other)| *other == subtopology && follows_time[*n]);
+            sharing[lane] = match planned.is_separate && count_in_subtopology(lanes) == 2 && !is_timed {
                 true => RoundSharing::AmongOtherKeys,
                 false => RoundSharing::Alone,
             };
@@ -63,7 +74,7 @@ const MAX_KEYS: usize = 400_000;
 #[derive(Default)]
 pub(super) struct RoundKeys {
     hashes: FxHashSet<u64>,
-    is_closed: bool,
+    pub(super) is_closed: bool,
 }
 
 impl RoundKeys {

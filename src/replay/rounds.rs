@@ -103,8 +103,8 @@ impl<'scope> Rounds<'scope> {
 
     pub(super) fn run(mut self, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
         let limit = loop {
-            let (round, last_row) = self.read_round()?;
-            let mut stop = match last_row.filter(|_| self.plan.has_cycle) {
+            let (round, sole_row) = self.read_round()?;
+            let mut stop = match sole_row {
                 None => self.next_stop(&round)?,
                 row => row,
             };
@@ -179,10 +179,10 @@ impl<'scope> Rounds<'scope> {
     }
 
     /// Reads the rows of the next round. Rows for global stores are applied immediately, but only at the start of a
-    /// round. Such a row with a later time ends the round. Also returns the stamp of the round's last row.
+    /// round. Such a row with a later time ends the round. Also returns the stamp of a row that needs its own round.
     fn read_round(&mut self) -> Result<(Round, Option<Stamp>)> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
-        let (mut keys, mut last_row) = (RoundKeys::default(), None);
+        let (mut keys, mut sole_row) = (RoundKeys::default(), None);
         let limit = loop {
             let Some((stamp, index, is_global)) = self.next_row() else {
                 break Stamp::after(times.last().copied().unwrap_or(-1));
@@ -205,7 +205,10 @@ impl<'scope> Rounds<'scope> {
                         .rows
                         .buffer(reader.topic, Some(row.partition()), &self.resources.spool)?;
                     buffer.extend_from_slice(row.bytes());
-                    (rows, bytes, last_row) = (rows + 1, bytes + row.bytes().len(), Some(stamp));
+                    (rows, bytes) = (rows + 1, bytes + row.bytes().len());
+                    if self.plan.has_cycle || keys.is_closed {
+                        sole_row = Some(stamp);
+                    }
                 }
                 (None, _) => {}
             }
@@ -215,7 +218,7 @@ impl<'scope> Rounds<'scope> {
         let batches = self.rows.take();
         self.deliver(batches)?;
         let finished = 0;
-        Ok((Round { limit, times, finished }, last_row))
+        Ok((Round { limit, times, finished }, sole_row))
     }
 
     fn process(&mut self, round: &Arc<Round>) -> std::result::Result<(), Failure> {

@@ -44,3 +44,19 @@ fn due_work_downstream_precedes_later_work_upstream() {
     });
     assert_eq!(values(&topology), [25, -5, 49]);
 }
+
+#[test]
+fn no_row_overtakes_the_expiry_of_a_foreign_row() {
+    let topology = ordered(|builder| {
+        let owners = expiring(&builder.stream("owners"), 10);
+        let cards = builder.table::<i64, i64>("cards");
+        cards
+            .join_on(&owners, |owner| *owner, |_, limit| *limit)
+            .to_stream()
+            .to("out");
+    });
+    // The last two cards have different keys, and the owner of card 1 expires between them.
+    let cards = [(1, 0, 1), (2, 0, 2), (2, 0, 3), (1, 1, 20)];
+    let found = results(&topology, &[("owners", &[(0, 100, 0)]), ("cards", &cards)]);
+    assert!(found.iter().any(|row| matches!(row, (1, -1, ..20))), "{found:?}");
+}
