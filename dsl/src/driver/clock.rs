@@ -21,6 +21,9 @@ const EVENT_TOPIC: usize = 511;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     stamp: Stamp,
+    /// Counts the passes through the lanes. As in a replay, a record for an upstream lane waits for the next pass. Only
+    /// the recheck of a foreign-key join takes that direction through an internal topic.
+    pass: u64,
     /// The number of lanes in `DriverClock::lanes` up to and including the reader.
     lanes: usize,
     input: Option<usize>,
@@ -31,6 +34,7 @@ struct Position {
 /// The parts of a [`Position`] that are fixed for a source.
 struct Source {
     lane: Option<usize>,
+    is_internal: bool,
     lanes: usize,
     input: Option<usize>,
     /// The number of each lane as a writer of the topic.
@@ -42,6 +46,8 @@ pub(super) struct DriverClock {
     /// All lanes, upstream first.
     lanes: Vec<usize>,
     held: RefCell<BTreeMap<Position, (SourceIndex, Box<QueuedRecord>)>>,
+    /// The position of the record that was released last, until no record is held.
+    current: Cell<Option<Position>>,
     sequence: Cell<u64>,
     time: Cell<i64>,
     events: Cell<i64>,
@@ -62,6 +68,7 @@ impl DriverClock {
             let writer = |lane| plan.writers_of(topic).find(|(_, writer)| writer.lanes.contains(&lane));
             Source {
                 lane,
+                is_internal: matches!(topic, TopicRef::Internal(_)),
                 lanes: reader.map_or(lanes.len(), |index| index + 1),
                 input: plan.sources.iter().position(|other| other == topic),
                 writers: (0..lanes.len()).map(|lane| Some(writer(lane)?.0)).collect(),
@@ -72,6 +79,7 @@ impl DriverClock {
             sources,
             lanes,
             held: RefCell::default(),
+            current: Cell::new(None),
             sequence: Cell::new(0),
             time: Cell::new(-1),
             events: Cell::new(0),
@@ -84,11 +92,17 @@ impl DriverClock {
 
     pub(super) fn hold(&self, source: SourceIndex, record: Box<QueuedRecord>) {
         let reader = &self.sources[source.0 as usize];
+        let writer = reader.writers.get(record.lane).copied().flatten();
+        let returns = |from: Position| reader.is_internal && writer.is_none() && reader.lanes <= from.lanes;
         let position = Position {
             stamp: record.stamp,
+            pass: self
+                .current
+                .get()
+                .map_or(0, |from| from.pass + u64::from(returns(from))),
             lanes: reader.lanes,
             input: reader.input,
-            writer: reader.writers.get(record.lane).copied().flatten(),
+            writer,
             sequence: self.sequence.replace(self.sequence.get() + 1),
         };
         self.held.borrow_mut().insert(position, (source, record));
@@ -105,7 +119,12 @@ impl DriverClock {
         let Some((next, (source, _))) = held.first_key_value() else {
             return step(None, self.stamp(), piped);
         };
-        let lanes = &self.lanes[..next.lanes];
+        let ends_pass = self.current.get().is_some_and(|current| current.pass < next.pass);
+        let lanes = if ends_pass {
+            &self.lanes
+        } else {
+            &self.lanes[..next.lanes]
+        };
         for lane in lanes {
             let reader = self.lane(*source).filter(|_| Some(lane) == lanes.last());
             if step(Some(*lane), next.stamp, reader)? {
@@ -116,7 +135,9 @@ impl DriverClock {
     }
 
     pub(super) fn pop(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
-        Some(self.held.borrow_mut().pop_first()?.1)
+        let (position, record) = self.held.borrow_mut().pop_first().unzip();
+        self.current.set(position);
+        record
     }
 
     /// Returns the stamp of the last event.
