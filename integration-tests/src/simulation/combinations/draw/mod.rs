@@ -38,8 +38,7 @@ pub(super) fn plan(draw: &mut SeedRng, contract: Contract) -> (Plan, Results) {
     }
 }
 
-/// Returns an ordered plan with one partition. Unless it has due work, an input may meet records that derive from
-/// itself. A replay runs all due work between two rows before its results return through a cycle.
+/// Returns an ordered plan with one partition, in which an input may meet records that derive from itself.
 pub(super) fn sequential_plan(draw: &mut SeedRng) -> Plan {
     loop {
         let mut generator = Generator::new(draw, Contract::Ordered);
@@ -51,10 +50,6 @@ pub(super) fn sequential_plan(draw: &mut SeedRng) -> Plan {
         // With this warning, the results of a replay depend on how soon the calls end.
         let is_deterministic = |topology: Topology| !topology.warnings().concat().contains("Async::allow_reordering");
         if generator.topology().is_some() && build::topology(&generator.plan, 0).is_ok_and(is_deterministic) {
-            let has_due_work = |op: Op| op.span() > 0 || op.ttl().is_some() || matches!(op, Op::Timers(_));
-            if has_cycle(&generator.plan) && generator.plan.nodes.iter().any(|node| has_due_work(node.op)) {
-                continue;
-            }
             let mut plan = generator.plan.with_partitions(1);
             plan.input = input::records(draw, &plan);
             return plan;
