@@ -7,8 +7,8 @@ use millstream::prelude::*;
 use super::super::scenarios::SeedRng;
 use super::case::BACKLOG_ORIGIN_MS as ORIGIN;
 use super::compare::decode_number;
-use super::plan::{Defined, Op, Plan, source_topic};
-use super::replay::{Rows, replay, same_rows, same_table};
+use super::plan::{Op, Plan, source_topic};
+use super::replay::{Rows, replay, same_rows};
 use super::{build, draw, model};
 
 /// Compares the output of a random ordered topology for each seed. Returns the number of rows, and the number of
@@ -45,7 +45,7 @@ fn compare(plan: &Plan) -> Result<u64, BoxError> {
         driver.pipe_at(&source_topic(record.source), record.key, value, ORIGIN + record.time)?;
     }
     let mut compared = 0;
-    for ((node, topic, _), replayed) in plan.outputs().into_iter().zip(replay(plan, 1, 8192, false)?) {
+    for ((_, topic, _), replayed) in plan.outputs().into_iter().zip(replay(plan, 1, 8192, false)?) {
         let driven = driver.produced_to(&topic).into_iter().map(|record| {
             let (key, value) = (
                 decode_number(record.key.as_deref()),
@@ -53,13 +53,7 @@ fn compare(plan: &Plan) -> Result<u64, BoxError> {
             );
             (0, (key, value, record.timestamp.unwrap_or(0) - ORIGIN))
         });
-        // Only the final table of a foreign-key join is defined.
-        let same = if plan.nodes[node].defined == Defined::Sequence {
-            same_rows
-        } else {
-            same_table
-        };
-        compared += same(&Rows::from_iter(driven), &replayed).map_err(|row| format!("in {topic}, {row}"))?;
+        compared += same_rows(&Rows::from_iter(driven), &replayed).map_err(|row| format!("in {topic}, {row}"))?;
     }
     Ok(compared)
 }

@@ -57,7 +57,7 @@ pub(super) fn same_rows(found: &Rows, expected: &Rows) -> Result<u64, String> {
     }
 }
 
-pub(super) fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
+fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
     let table = |rows: &Rows| {
         sequences(
             rows.iter().map(|(_, row)| *row).collect(),
