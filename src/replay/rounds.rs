@@ -19,9 +19,9 @@ use super::{
     worker::{Failure, Job, TaskStatus, Worker},
 };
 use crate::{
-    dsl::engine::DroppedRecords,
+    dsl::engine::{DroppedRecords, Stamp},
     error::Result,
-    task::order::replay::{Round, stamp_after, time_of},
+    task::order::replay::Round,
 };
 
 /// The result of a replay after all rows have been written.
@@ -64,7 +64,7 @@ impl<'scope> Rounds<'scope> {
         readers.sort_by_key(|reader| reader.topic);
         readers.iter_mut().try_for_each(ReaderThread::advance)?;
         let first = readers.iter().filter_map(|reader| Some(reader.head()?.stamp())).min();
-        let globals = Globals::open(resources, first.map_or(0, time_of))?;
+        let globals = Globals::open(resources, first.map_or(0, Stamp::time))?;
         let reader = globals.as_ref().map(Globals::reader).transpose()?;
         let width = |step: &Vec<usize>| step.iter().map(|lane| plan.lanes[*lane].tasks.len()).sum();
         let (threads, round_rows) = match plan.has_cycle {
@@ -103,11 +103,16 @@ impl<'scope> Rounds<'scope> {
 
     pub(super) fn run(mut self, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
         let limit = loop {
-            let (round, last_row) = self.read_round()?;
-            if let Some(limit) = last_row.filter(|_| self.plan.has_cycle) {
-                // The results of a row must return before time advances to the next row, or they could be late.
+            let (round, sole_row) = self.read_round()?;
+            let mut stop = match sole_row {
+                None => self.next_stop(&round)?,
+                row => row,
+            };
+            // The results of a row or of due work must return before time advances, or they could be late.
+            while let Some(limit) = stop {
                 let (times, finished) = (round.times.clone(), 0);
                 self.process(&Arc::new(Round { limit, times, finished }))?;
+                stop = self.next_stop(&round)?.filter(|next| *next > limit);
             }
             let round = Arc::new(round);
             self.process(&round)?;
@@ -132,18 +137,37 @@ impl<'scope> Rounds<'scope> {
         Ok(self.close()?)
     }
 
+    /// In a topology with a cycle, returns the stamp of the earliest time-driven work before the end of the round.
+    fn next_stop(&self, round: &Round) -> Result<Option<Stamp>> {
+        if !self.plan.has_cycle {
+            return Ok(None);
+        }
+        // Upstream lanes come first, so that no clock passes work whose results it has yet to receive.
+        let mut earliest = round.limit;
+        for &lane in self.plan.steps.iter().flatten() {
+            for index in self.plan.lanes[lane].tasks.clone() {
+                if self.statuses[index].due <= earliest.time()
+                    && let Some(task) = self.worker.task(index)
+                {
+                    earliest = task.next_work(lane, round, earliest)?;
+                }
+            }
+        }
+        Ok((earliest < round.limit).then_some(earliest))
+    }
+
     /// Finds the input whose next row has the lowest stamp. Returns (stamp, index in `readers`, whether the row is for
     /// a global store). A row for a global store precedes all other rows with the same time.
     #[inline]
-    fn next_row(&self) -> Option<(u128, usize, bool)> {
+    fn next_row(&self) -> Option<(Stamp, usize, bool)> {
         let is_global = |index: usize| {
             let topic = &self.plan.topics[self.readers[index].topic];
             matches!(topic.reader, Some((Reader::Global, _)))
         };
-        let (mut lowest, mut first) = (0, None);
+        let (mut lowest, mut first) = (Stamp::MAX, None);
         for (index, reader) in self.readers.iter().enumerate() {
             let stamp = match reader.head() {
-                Some(row) if is_global(index) => stamp_after(time_of(row.stamp()) - 1),
+                Some(row) if is_global(index) => Stamp::after(row.stamp().time() - 1),
                 Some(row) => row.stamp(),
                 None => continue,
             };
@@ -155,19 +179,21 @@ impl<'scope> Rounds<'scope> {
     }
 
     /// Reads the rows of the next round. Rows for global stores are applied immediately, but only at the start of a
-    /// round. Such a row with a later time ends the round. Also returns the stamp of the round's last row.
-    fn read_round(&mut self) -> Result<(Round, Option<u128>)> {
+    /// round. Such a row with a later time ends the round. Also returns the stamp of a row that needs its own round.
+    fn read_round(&mut self) -> Result<(Round, Option<Stamp>)> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
-        let (mut keys, mut last_row) = (RoundKeys::default(), None);
+        let (mut keys, mut sole_row) = (RoundKeys::default(), None);
         let limit = loop {
             let Some((stamp, index, is_global)) = self.next_row() else {
-                break stamp_after(times.last().copied().unwrap_or(-1));
+                break Stamp::after(times.last().copied().unwrap_or(-1));
             };
-            if times.last() != Some(&time_of(stamp)) {
-                times.push(time_of(stamp));
+            // With a cycle, the work that is due between a global row and this row needs its own stops.
+            let must_be_first = self.plan.has_cycle && !is_global && !times.is_empty();
+            if times.last() != Some(&stamp.time()) {
+                times.push(stamp.time());
             }
             let is_full = rows >= self.round_rows || RoundSize { rows, bytes }.reaches(self.paging.limit());
-            if is_full || (is_global && times.len() > 1) {
+            if is_full || must_be_first || (is_global && times.len() > 1) {
                 break stamp;
             }
             let reader = &mut self.readers[index];
@@ -179,7 +205,10 @@ impl<'scope> Rounds<'scope> {
                         .rows
                         .buffer(reader.topic, Some(row.partition()), &self.resources.spool)?;
                     buffer.extend_from_slice(row.bytes());
-                    (rows, bytes, last_row) = (rows + 1, bytes + row.bytes().len(), Some(stamp));
+                    (rows, bytes) = (rows + 1, bytes + row.bytes().len());
+                    if self.plan.has_cycle || keys.is_closed {
+                        sole_row = Some(stamp);
+                    }
                 }
                 (None, _) => {}
             }
@@ -189,7 +218,7 @@ impl<'scope> Rounds<'scope> {
         let batches = self.rows.take();
         self.deliver(batches)?;
         let finished = 0;
-        Ok((Round { limit, times, finished }, last_row))
+        Ok((Round { limit, times, finished }, sole_row))
     }
 
     fn process(&mut self, round: &Arc<Round>) -> std::result::Result<(), Failure> {
@@ -217,7 +246,7 @@ impl<'scope> Rounds<'scope> {
 
     /// Runs each task of these lanes that has input. The first pass also runs tasks that may have time-driven work.
     fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> std::result::Result<(), Failure> {
-        let (threads, until) = (self.workers.len() + 1, time_of(round.limit));
+        let (threads, until) = (self.workers.len() + 1, round.limit.time());
         let is_long = self.paging.is_long(self.size) || self.resources.always_evicts;
         let mut jobs: Vec<Vec<Job>> = Vec::new();
         for &lane in lanes {

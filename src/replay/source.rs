@@ -12,14 +12,15 @@ use super::{
     Input, InputError, RowOrder,
     codec::{Codec, codecs, unknown_topic},
     packed::{CHUNK_BYTES, NewRow, RawRow},
+    resources::graph_options,
     sorter::Sorter,
     spool::Spool,
 };
 use crate::{
     dsl::{
         engine::{
-            Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, TaskEnvironment,
-            TaskGraph, TopicRef, Topology,
+            GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, Stamp,
+            TaskEnvironment, TaskGraph, TopicRef, Topology,
         },
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
@@ -27,11 +28,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::shared::patterns::Patterns,
     state::{NoChangelog, StateEngine, TaskState},
-    task::{
-        Sticky,
-        order::replay::{SourceStamps, rank_of},
-        partition_of,
-    },
+    task::{Sticky, order::replay::SourceStamps, partition_of},
 };
 
 /// The number of rows between two updates of the progress.
@@ -137,7 +134,7 @@ impl Source {
                 }
                 Ok(false) => break,
                 Err(InputError::BadRow(error)) => {
-                    let decision = reader.graph.reject_row(&self.topic, error.message());
+                    let decision = reader.graph.context().reject_row(&self.topic, error.message());
                     decision.map_err(|_| error)?;
                     progress.skipped.fetch_add(1, Relaxed);
                 }
@@ -151,8 +148,8 @@ impl Source {
     }
 
     /// Returns the `Input::position` of the row with this stamp. Rows do not carry a position, so the input is reread.
-    pub(super) fn position_of(&mut self, stamp: u128, settings: &SourceSettings) -> Option<String> {
-        if rank_of(stamp) != Some(settings.rank) || !self.input.rewind() {
+    pub(super) fn position_of(&mut self, stamp: Stamp, settings: &SourceSettings) -> Option<String> {
+        if stamp.topic() != Some(settings.rank) || !self.input.rewind() {
             return None;
         }
         let (mut reader, mut row) = (Reader::new(self, settings).ok()?, SerializedRow::default());
@@ -207,9 +204,9 @@ impl Reader {
             handlers: settings.handlers.clone(),
             wall_clock_ms: settings.now_ms,
         };
-        let graph = source.topology.build_source(&source.declared, environment);
+        let options = graph_options(GraphPart::Source(&source.declared), settings.now_ms);
+        let graph = source.topology.instantiate(environment, options);
         let graph = graph.map_err(|e| Error::new(ErrorKind::Topology, e.message.clone()).caused_by(*e))?;
-        graph.start_replay(settings.now_ms);
         let stamps = |partition| (SourceStamps::new(settings.rank, partition, settings.now_ms), -1);
         Ok(Self {
             graph,
@@ -236,7 +233,7 @@ impl Reader {
         };
         let record = row.record();
         // For the timestamp extractor, the wall-clock time is the row's own timestamp.
-        self.graph.replay_at(row.timestamp);
+        self.graph.context().set_wall_clock(row.timestamp);
         let topic = Some(&*source.topic);
         let time = self
             .graph

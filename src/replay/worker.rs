@@ -5,11 +5,11 @@ use std::{rc::Rc, sync::Arc, thread, time::Duration};
 use super::{
     outbox::{Batch, ReplayCollector},
     plan::invalid,
-    resources::{MemoryShare, Resources, state_failed},
+    resources::{MemoryShare, Resources, graph_options, state_failed},
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
+    dsl::engine::{DroppedRecords, GraphPart, Stamp, TaskGraph, calls::Notify},
     error::{Error, Result},
     runtime::{io::spill::Spill, stream::task_build_error},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
@@ -49,7 +49,7 @@ pub(super) struct TaskStatus {
 pub(super) struct Failure {
     pub(super) error: Error,
     /// The stamp of the record on which an operator failed. It identifies the input row that led to the record.
-    pub(super) stamp: Option<u128>,
+    pub(super) stamp: Option<Stamp>,
 }
 
 impl From<Error> for Failure {
@@ -92,6 +92,11 @@ impl<'a> Worker<'a> {
             threads,
             tasks: resources.plan.tasks.iter().map(|_| None).collect(),
         }
+    }
+
+    /// Returns a task that this worker has opened.
+    pub(super) fn task(&self, index: usize) -> Option<&ReplayTask> {
+        self.tasks[index].as_ref().map(|open| &open.task)
     }
 
     /// Runs the jobs in order, and stops after the first one that fails.
@@ -147,7 +152,7 @@ impl<'a> Worker<'a> {
         }
         let status = TaskStatus {
             due: task.next_due_time(),
-            open_stage: graph.pending_results().map_or(u32::MAX, |(_, stage)| stage),
+            open_stage: graph.clocks().pending_results().map_or(u32::MAX, |(_, stage)| stage),
             dropped: graph.dropped_by_reason(),
             left_out: collector.left_out.get(),
             reloaded_rows: graph.state().reloaded_rows(),
@@ -171,10 +176,9 @@ impl<'a> Worker<'a> {
         let sinks = part.map_or(&[][..], |part| &part.sinks);
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, sinks));
         let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
-        let graph = plan.topology.build_task(id.subtopology, environment);
+        let options = graph_options(GraphPart::Task(id.subtopology), resources.now_ms);
+        let graph = plan.topology.instantiate(environment, options);
         let graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
-        graph.track_effects();
-        graph.start_replay(resources.now_ms);
         self.connect_calls(&graph).map_err(|e| e.task(name.clone()))?;
         let inputs = plan.inputs_of(id);
         let topics = inputs.iter().map(|(topic, ..)| *topic).collect();
@@ -195,7 +199,9 @@ impl<'a> Worker<'a> {
         match &self.resources.calls {
             Some(calls) => {
                 let thread = thread::current();
-                graph.connect_calls(calls, &(Arc::new(move || thread.unpark()) as Notify), true);
+                graph
+                    .calls()
+                    .connect(calls, &(Arc::new(move || thread.unpark()) as Notify), true);
                 Ok(())
             }
             None if graph.has_async() => Err(invalid(

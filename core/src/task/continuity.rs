@@ -175,27 +175,6 @@ impl Task {
         }
     }
 
-    pub(super) fn source_positions(&self) -> Vec<LogPosition> {
-        self.inputs.iter().filter_map(Input::log_position).collect()
-    }
-
-    /// Returns the lineage to store in the database: these source positions, and the last committed changelog
-    /// positions.
-    pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
-        let opened = &self.logs.opened;
-        let changelogs = self.logged.iter().filter_map(|store| {
-            let mut log = opened.position(&store.changelog)?;
-            log.offset = store.position.unwrap_or(0);
-            Some(log)
-        });
-        Lineage {
-            logs: changelogs
-                .chain(sources.iter().chain(&self.logs.coverage).copied())
-                .collect(),
-            ..*opened
-        }
-    }
-
     /// Compares `fetched_id`, the topic ID of a fetch, with the topic ID that the input's position refers to.
     pub fn check_log(&mut self, index: usize, fetched_id: Option<LogId>) -> Result<Resume> {
         let Some(input) = self.inputs.get_mut(index) else {
@@ -225,7 +204,9 @@ impl Task {
         }
         if log.origin == Origin::Recreated {
             self.logs.wants_commit = true;
-            self.graph.restart_log(&input.partition.topic, log.id.map(LogId::bits));
+            self.graph
+                .calls()
+                .restart_log(&input.partition.topic, log.id.map(LogId::bits));
         }
         if log.id.is_none() && fetched_id.is_some() {
             input.log.id = fetched_id;
@@ -247,7 +228,9 @@ impl Task {
         if let Some(input) = self.inputs.get_mut(index) {
             input.log.accept_recreation(&input.partition)?;
             input.log.former_id = std::mem::replace(&mut input.log.id, id);
-            self.graph.restart_log(&input.partition.topic, id.map(LogId::bits));
+            self.graph
+                .calls()
+                .restart_log(&input.partition.topic, id.map(LogId::bits));
             self.reposition(index, 0, None);
             self.recommit(|_| true);
         }
@@ -288,7 +271,7 @@ impl Task {
         // Keep the leader epoch of the old position. It is an upper bound for the epoch of the record before `end`,
         // which is enough to detect a further truncation.
         let epoch = input.log.epoch_at(position);
-        self.graph.restart_log(&input.partition.topic, None);
+        self.graph.calls().restart_log(&input.partition.topic, None);
         self.reposition(index, end, epoch);
         Ok(())
     }
@@ -357,7 +340,7 @@ impl Task {
         };
         warn_resuming(&input.partition, &message, next);
         if next < position {
-            self.graph.restart_log(&input.partition.topic, None);
+            self.graph.calls().restart_log(&input.partition.topic, None);
         }
         self.reposition(index, next, None);
         Ok(())

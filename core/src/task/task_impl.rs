@@ -7,7 +7,7 @@ use super::{
     clocks::{self, ClockLog},
     failure::{INVALID_TIMESTAMP, failure, process_error},
     input::Input,
-    logged::LoggedStore,
+    logged::{Changelogs, LoggedStore},
     metadata::OperatorValues,
     moving::{MovePhase, MoveState},
     order::{HistoryPhase, TaskOrder},
@@ -71,10 +71,8 @@ pub struct Task {
     /// version with `history_before` knows that the history was already processed.
     pub(super) history_phase: Option<HistoryPhase>,
     pub(super) moving: MoveState,
-    /// When the task was paused because its database fell behind with flushes or compactions.
-    pub(super) paused_since: Option<Duration>,
-    pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
-    pub(super) logged: Vec<LoggedStore>,
+    pub pause: super::pause::Pause,
+    pub(super) changelogs: Changelogs,
     pub(super) selector: RecordSelector,
     /// Whether the task has done any work since the last commit.
     pub(super) dirty: bool,
@@ -122,7 +120,7 @@ impl Task {
             name: task_name(parts.id).into(),
             graph: parts.graph,
             moving: MoveState::resume(phase, &mut inputs),
-            paused_since: None,
+            pause: Default::default(),
             by_input: false,
             compact_offsets: false,
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
@@ -133,8 +131,7 @@ impl Task {
             timers: super::timers::TaskTimers::default(),
             clock_log,
             order: None,
-            source_changelogs: parts.source_changelogs,
-            logged: parts.logged,
+            changelogs: Changelogs::new(parts.logged, parts.source_changelogs),
             selector: RecordSelector::new(parts.max_task_idle),
             dirty: false,
             committed_work: false,
@@ -245,7 +242,7 @@ impl Task {
 /// Adds context to an error after the broker rejected a timestamp. The write may have come from a record cache, long
 /// after its input was processed.
 pub fn with_rejected_timestamp(error: Error, task: Option<&Task>) -> Error {
-    let jump = task.and_then(|task| task.graph().last_time_jump());
+    let jump = task.and_then(|task| task.graph().context().last_time_jump());
     let cause = jump.map(|jump| format!(" after {jump}")).unwrap_or_default();
     let context = format!("the broker rejected a timestamp (INVALID_TIMESTAMP){cause}");
     error.after(&context).advised(INVALID_TIMESTAMP)

@@ -19,7 +19,7 @@ use super::{
     queues::{PipedRecord, QueuedRecord, SourceQueue, wait_order_of},
 };
 use crate::{
-    engine::{Collector, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
+    engine::{GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
     topology::Topology,
     window::whole_millis,
 };
@@ -32,6 +32,17 @@ const RECORDS_PER_STATE_COMMIT: u32 = 1 << 16;
 const SKIPPED_TIMESTAMP: i64 = -1;
 
 const TASK_ID: &str = "0_0";
+
+/// Dead letters and held results appear as in Kafka Streams, and a test may read a store at any time.
+const GRAPH_OPTIONS: GraphOptions<'_> = GraphOptions {
+    part: GraphPart::All,
+    tracks_effects: false,
+    keeps_decoded: false,
+    prevents_late_results: false,
+    complete_until: None,
+    call_clock_ms: None,
+    replay_start_ms: None,
+};
 
 pub(super) struct Settings {
     pub(super) application_id: String,
@@ -111,7 +122,7 @@ impl Core {
             globals: None,
         };
         let state = TaskState::with(database, capture.clone(), options);
-        let graph = topology.build_all(TaskEnvironment {
+        let environment = TaskEnvironment {
             application_id: id.into(),
             task_id: TASK_ID.into(),
             partition: 0,
@@ -119,7 +130,8 @@ impl Core {
             state,
             handlers: settings.handlers,
             wall_clock_ms: settings.wall_clock_ms,
-        })?;
+        };
+        let graph = topology.instantiate(environment, GRAPH_OPTIONS)?;
         graph.set_emit_interval_ms(settings.emit_interval_ms);
         let topic_sources = Rc::new(TopicSources::new(graph.sources(), id)?);
         capture.connect(topic_sources.clone());
@@ -202,7 +214,7 @@ impl Core {
 
     fn pipe_inner(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
         if self.graph.is_global(source) || self.needs_no_queue() {
-            self.process_unqueued(source, record, None)?;
+            self.process_unqueued(source, record, false)?;
         } else {
             let mut queued = QueuedRecord::default();
             queued.set(&record);
@@ -213,9 +225,14 @@ impl Core {
 
     /// Processes the queued records and the work that is due, each with all its downstream effects.
     fn run_ready_work(&self) -> Result<()> {
-        let Some(clock) = &self.clock else {
-            return self.process_ready_records();
-        };
+        match &self.clock {
+            Some(clock) => self.run_in_order(clock, None),
+            None => self.process_ready_records(),
+        }
+    }
+
+    /// Runs all work up to the last event. If that event is a record of the lane `piped`, finally enters its stamp.
+    fn run_in_order(&self, clock: &DriverClock, piped: Option<usize>) -> Result<()> {
         loop {
             while let Some((source, record)) = self.capture.take_next_looped_back() {
                 match self.graph.is_global(source) {
@@ -223,10 +240,10 @@ impl Core {
                     false => clock.hold(source, record),
                 }
             }
-            if self.run_due_work(clock)? {
+            if clock.run_due_or_enter(&self.graph, piped)? {
                 self.commit()?;
             } else if let Some((source, record)) = clock.pop() {
-                self.process_unqueued(source, PipedRecord::from_queued(&record), Some(record.stamp))?;
+                self.process_unqueued(source, PipedRecord::from_queued(&record), true)?;
                 self.capture.recycle(record);
             } else {
                 return Ok(());
@@ -234,37 +251,19 @@ impl Core {
         }
     }
 
-    /// Runs the earliest due work that precedes the next held record. Returns false if there is none.
-    fn run_due_work(&self, clock: &DriverClock) -> Result<bool> {
-        let Some((stamp, lanes)) = clock.peek() else {
-            return Ok(self.graph.run_due(None, clock.stamp(), &mut || true)?);
-        };
-        for lane in lanes {
-            if self.graph.run_due(Some(*lane), stamp, &mut || true)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Processes one record. In an ordered topology, a looped-back record has a `stamp`, the position in the time order
-    /// of the event that caused it. A piped record has none, and advances the clock instead.
-    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
-        if let Some(clock) = &self.clock
+    /// Processes one record. In an ordered topology, a looped-back record has the stamp of the event that caused it.
+    /// A piped record has none, and advances the clock instead.
+    fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, has_stamp: bool) -> Result<()> {
+        if let Some(clock) = self.clock.as_ref().filter(|_| !has_stamp)
             && let Some(lane) = clock.lane(source)
         {
-            if stamp.is_none() {
-                clock.advance(timestamp);
-                self.run_ready_work()?;
-            }
-            let stamp = stamp.unwrap_or(clock.stamp());
-            self.graph.enter_stamp(lane, stamp);
-            self.capture.set_stamp((stamp, lane));
+            clock.advance(timestamp);
+            self.run_in_order(clock, Some(lane))?;
         }
         Ok(self.graph.process(source, raw, timestamp)?)
     }
 
-    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, stamp: Option<u128>) -> Result<()> {
+    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, has_stamp: bool) -> Result<()> {
         let (offset, partition_time) = {
             let mut inputs = self.inputs.borrow_mut();
             let queue = &mut inputs.sources[source.0 as usize];
@@ -275,7 +274,7 @@ impl Core {
             if timestamp > partition_time {
                 self.inputs.borrow_mut().sources[source.0 as usize].partition_time = timestamp;
             }
-            self.process(source, raw, timestamp, stamp)
+            self.process(source, raw, timestamp, has_stamp)
         })?;
         self.after_step()
     }
@@ -311,13 +310,16 @@ impl Core {
         let result = self.run_ready_work().and_then(|()| {
             // Each async operator needs one extra pass. A pass can close windows upstream of the operator. Time
             // advances downstream of it only in the next pass, after the operator has forwarded those results.
-            let passes = |stages| std::iter::repeat_n(stages, self.graph.async_operators.len() + 1);
-            (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
-                self.graph
-                    .advance_stages(stages, &times, finished_stages, &mut || true)?;
-                self.commit()?;
-                self.run_ready_work()
-            })
+            let passes = |stages| std::iter::repeat_n(stages, self.graph.calls.nodes().len() + 1);
+            (1..=self.graph.clocks().stages())
+                .flat_map(passes)
+                .try_for_each(|stages| {
+                    self.graph
+                        .clocks()
+                        .advance_stages(stages, &times, finished_stages, &mut || true)?;
+                    self.commit()?;
+                    self.run_ready_work()
+                })
         });
         self.is_draining.set(false);
         result.inspect_err(|_| self.capture.abort_step())
@@ -326,7 +328,7 @@ impl Core {
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
-            return self.process_unqueued(source, PipedRecord::from_queued(&record), None);
+            return self.process_unqueued(source, PipedRecord::from_queued(&record), false);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -387,7 +389,7 @@ impl Core {
             };
             self.update_head(source)?;
             if timestamp != SKIPPED_TIMESTAMP {
-                with_raw(&record, |raw| self.process(source, raw, timestamp, None))?;
+                with_raw(&record, |raw| self.process(source, raw, timestamp, false))?;
             }
             self.after_step()?;
             self.loop_back()?;
@@ -457,7 +459,7 @@ impl Core {
         while self.needs_no_queue()
             && let Some((source, record)) = self.capture.take_sole_looped_back()
         {
-            self.process_unqueued(source, PipedRecord::from_queued(&record), None)?;
+            self.process_unqueued(source, PipedRecord::from_queued(&record), false)?;
             self.capture.recycle(record);
         }
         while let Some((source, record)) = self.capture.take_next_looped_back() {

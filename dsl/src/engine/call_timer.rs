@@ -10,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use super::{TaskContext, TaskGraph};
+use super::TaskContext;
 
 #[derive(Default)]
 pub(super) struct CallTimer {
-    clock_ms: OnceCell<Arc<AtomicU64>>,
+    pub(super) clock_ms: OnceCell<Arc<AtomicU64>>,
     longest_ms: Cell<u64>,
     location: RefCell<Option<String>>,
 }
@@ -44,17 +44,11 @@ impl CallTimer {
     }
 }
 
-impl TaskGraph {
-    /// Times the calls of user functions with a counter of milliseconds.
-    #[doc(hidden)]
-    pub fn time_calls(&self, clock_ms: &Arc<AtomicU64>) {
-        self.context.timer.clock_ms.get_or_init(|| clock_ms.clone());
-    }
-
+impl TaskContext {
     /// Returns the duration and location of the longest call of a user function, and resets both.
     #[doc(hidden)]
     pub fn take_longest_call(&self) -> Option<(Duration, String)> {
-        let timer = &self.context.timer;
+        let timer = &self.timer;
         Some((Duration::from_millis(timer.longest_ms.take()), timer.location.take()?))
     }
 }

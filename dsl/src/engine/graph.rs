@@ -7,8 +7,8 @@ use std::{
 use millstream_state::{Headers, TaskState};
 
 use super::{
-    DroppedRecords, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, TaskContext, TopicRef,
-    Upcoming, factory::Hooks,
+    Clocks, Deadlines, DroppedRecords, Marks, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort,
+    TaskContext, TopicRef, Upcoming, calls::AsyncOperators, factory::Hooks,
 };
 
 /// Index into the sources of the graph.
@@ -40,9 +40,9 @@ pub struct TaskGraph {
     pub(crate) _deadlines: super::deadlines::DeadlinesGuard,
     pub(crate) hooks: Hooks,
     pub(crate) backfill: super::backfill::Backfill,
-    pub(crate) async_operators: Vec<super::poll::AsyncOperatorNode>,
+    pub(crate) calls: AsyncOperators,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
-    pub(crate) timed: Vec<super::time::TimedNode>,
+    pub(crate) clocks: Clocks,
     pub(crate) headers: RefCell<Headers>,
 }
 
@@ -135,18 +135,6 @@ impl TaskGraph {
         let process = || entry.port.process(&self.context, record, timestamp, &headers);
         self.context.effects.track(self.context.collector(), process)
     }
-    /// Adds a header to each dead letter that says whether it can be replayed. The test driver does not call this, so
-    /// its dead letters have the same headers and the same position among the outputs as in Kafka Streams.
-    #[doc(hidden)]
-    pub fn track_effects(&self) {
-        self.context.effects.enabled.set(self.context.errors.has_dead_letters());
-    }
-    /// Lets aggregations keep their cached aggregates deserialized. The caller must then call `flush_caches` before it
-    /// reads a store, and must close the graph when it discards the uncommitted writes of the stores.
-    #[doc(hidden)]
-    pub fn keep_aggregates_decoded(&self) {
-        self.context.keeps_decoded.set(true);
-    }
     /// Sets the partition of subsequent records. Global stores need this, because one graph reads several partitions.
     pub fn set_partition(&self, partition: i32) {
         self.context.set_task_partition(partition);
@@ -177,6 +165,11 @@ impl TaskGraph {
     ) -> Result<bool, Box<ProcessError>> {
         self.context.set_wall_clock(now_ms);
         self.context.punctuate_wall_clock(has_time)
+    }
+    /// Sets the minimum wall-clock interval, in milliseconds, between emissions of closed windows and unmatched join
+    /// results. Default: 1000. Test drivers use 0, which emits each result as soon as it is due.
+    pub fn set_emit_interval_ms(&self, interval_ms: i64) {
+        self.context.shared.emit_interval_ms.set(interval_ms);
     }
     /// Returns when the next wall-clock punctuation is due.
     pub fn next_wall_clock_punctuation(&self) -> Option<i64> {
@@ -227,6 +220,35 @@ impl TaskGraph {
             result = result.and(f(&self.context));
         }
         result
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    #[inline]
+    pub fn context(&self) -> &TaskContext {
+        &self.context
+    }
+    #[inline]
+    pub fn clocks(&self) -> &Clocks {
+        &self.clocks
+    }
+    #[inline]
+    pub fn calls(&self) -> &AsyncOperators {
+        &self.calls
+    }
+    #[inline]
+    pub fn marks(&self) -> &Marks {
+        &self.context.marks
+    }
+    #[inline]
+    pub fn deadlines(&self) -> &Deadlines {
+        &self.context.deadlines
+    }
+    /// Whether an emission was interrupted, so that `Clocks::advance_time` has to come before the next record.
+    #[inline]
+    pub fn is_emitting(&self) -> bool {
+        self.context.time.interrupted.get()
     }
 }
 

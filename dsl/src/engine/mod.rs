@@ -17,16 +17,17 @@ mod environment;
 mod error;
 mod error_routing;
 pub(crate) mod factory;
-pub(crate) mod grace;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
 pub(crate) mod history;
 mod inherited;
 mod key_reuse;
+mod lanes;
 pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
+mod options;
 mod partitioning;
 pub(crate) mod poll;
 mod punctuation;
@@ -36,8 +37,6 @@ mod record;
 #[doc(hidden)]
 pub mod repeats;
 mod replay;
-mod saved_time;
-pub(crate) mod schedule;
 mod shared;
 mod source;
 mod source_errors;
@@ -55,8 +54,6 @@ pub(crate) use current_record::copy_into;
 pub use dropped::{DropReason, DroppedRecords};
 pub(crate) use error::HandlerState;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};
-#[doc(hidden)]
-pub use grace::ExpiredResults;
 pub use handlers::{
     DeserializationHandler, ErrorContext, ErrorHandler, Handlers, LogAndContinue, LogAndFail, ProcessingHandler,
     ProductionHandler, Response,
@@ -67,6 +64,7 @@ pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};
 pub(crate) use source::{SourceWrapper, WrappedSource};
 pub(crate) use source_errors::ErrorsByTopic;
+pub(crate) use time::{grace, schedule};
 pub use topic::{InternalTopic, OffsetReset, TopicRef};
 pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
 
@@ -77,16 +75,19 @@ pub use self::{
     collector::{Collector, CollectorError, NoOutput, OutgoingRecord, SinkIndex, SinkTopic},
     context::TaskContext,
     dead_letter::send as send_dead_letter,
+    deadlines::Deadlines,
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},
+    lanes::lane_steps,
+    marks::Marks,
+    options::{GraphOptions, GraphPart},
     partitioning::{murmur2, partition_of_hash},
     poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
-    saved_time::SavedClock,
     source::{SourceFactory, SourcePort},
     source_errors::SourceErrors,
-    time::Timing,
+    time::{Clocks, Timing, grace::ExpiredResults, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
     versions::CompleteUntil,
 };

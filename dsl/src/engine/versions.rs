@@ -15,7 +15,7 @@ use millstream_state::Headers;
 
 use super::{
     HandlerState, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, SourceWrapper, TaskContext,
-    TaskGraph, WrappedSource,
+    WrappedSource, graph::SourceEntry,
 };
 
 /// The time up to which the versioned global tables of an instance have all versions.
@@ -50,6 +50,15 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
+    /// Makes the sources [defer](ProcessError::is_deferral) records later than `complete`, if versions are used.
+    pub(super) fn wait_for(&self, complete: &CompleteUntil, sources: &mut [SourceEntry]) {
+        if self.are_used.get() && self.complete.set(complete.clone()).is_ok() {
+            for entry in sources.iter_mut().filter(|entry| !entry.global) {
+                entry.port = Rc::new(WrappedSource(VersionWaitingSource(entry.port.clone())));
+            }
+        }
+    }
+
     /// Returns the time up to which all versions are present, or `None` if the task does not wait for versions.
     pub(crate) fn complete_until(&self) -> Option<i64> {
         self.complete.get().map(CompleteUntil::get)
@@ -61,32 +70,21 @@ impl Versions {
 }
 
 #[doc(hidden)]
-impl TaskGraph {
-    /// Makes `process` [defer](ProcessError::is_deferral) records later than `complete`, if the task joins a versioned
-    /// global table.
-    pub fn wait_for_versions(&mut self, complete: &CompleteUntil) {
-        let versions = &self.context.versions;
-        if versions.are_used.get() && versions.complete.set(complete.clone()).is_ok() {
-            for entry in self.entries.iter_mut().filter(|entry| !entry.global) {
-                entry.port = Rc::new(WrappedSource(VersionWaitingSource(entry.port.clone())));
-            }
-        }
-    }
-
+impl TaskContext {
     pub fn waits_for_versions(&self) -> bool {
-        self.context.versions.complete.get().is_some()
+        self.versions.complete.get().is_some()
     }
 
     /// Whether versions may be missing up to the task's stream time or the wall clock. The task must then do no work.
     /// Its buffers, timers and punctuations emit records up to those times, and such records cannot be deferred.
     pub fn has_stale_versions(&self) -> bool {
-        let cx = &self.context;
-        cx.versions.may_be_missing_at(cx.stream_time().max(cx.wall_clock_ms()))
+        self.versions
+            .may_be_missing_at(self.stream_time().max(self.wall_clock_ms()))
     }
 
     /// Returns the timestamp of the next input record, if it has to wait.
     pub fn awaited_version(&self) -> Option<i64> {
-        let versions = &self.context.versions;
+        let versions = &self.versions;
         versions
             .deferred_timestamp
             .get()

@@ -3,14 +3,10 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     TopicRef, Topology,
-    instantiate::assemble,
     node::{NodeKind, Role},
     source_errors::own_errors,
 };
-use crate::{
-    engine::{ProcessError, TaskEnvironment, TaskGraph},
-    serde::TopicSerdes,
-};
+use crate::serde::TopicSerdes;
 
 /// A topic or pattern that the topology reads. Not a stable interface.
 #[doc(hidden)]
@@ -89,19 +85,5 @@ impl Topology {
             _ => None,
         });
         sinks.collect()
-    }
-
-    /// Builds the source of a topic without any operator, to extract timestamps. It needs no stores.
-    pub fn build_source(&self, topic: &TopicRef, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        let nodes = &self.inner.nodes;
-        let source = nodes.iter().position(|node| node.source_topics().contains(topic));
-        assemble(
-            self,
-            source.as_slice(),
-            vec![topic.clone()],
-            Vec::new(),
-            environment,
-            false,
-        )
     }
 }

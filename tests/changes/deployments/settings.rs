@@ -213,7 +213,7 @@ async fn a_streams_group_shortens_the_retention_of_a_changelog_only_if_no_result
             let version = topology(|builder| {
                 let clicks = builder.stream::<String, i64>("in").group_by_key();
                 let windows = clicks.windowed_by(TimeWindows::of(days(1)).grace(grace));
-                let _ = windows.emit_strategy(emit).count_with("clicks");
+                let _ = windows.emit(emit).count_with("clicks");
             });
             env.run_with_protocol(GroupProtocol::Streams, version).await;
         }

@@ -22,7 +22,7 @@ use super::{
     Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
     order::{Checkpoint, HistoryPhase},
 };
-use crate::dsl::{engine::TaskGraph, topology::OutdatedEntries};
+use crate::dsl::{engine::Marks, topology::OutdatedEntries};
 
 /// The maximum size of the unknown entries that a task carries over into its commits.
 const MAX_UNKNOWN_BYTES: usize = 1024;
@@ -39,7 +39,7 @@ pub(super) struct OffsetMetadata {
     /// With ordered repartition, the highest timestamp fetched, even if its record is not processed yet. All instances
     /// read it to find the event time up to which the source partitions are complete.
     pub(super) max_fetched_ms: Option<i64>,
-    /// With ordering, the time in the stamp (`order/stamp.rs`) of the last processed record of a source partition.
+    /// With ordering, the time in the stamp of the last processed record of a source partition.
     pub(super) last_stamp_ms: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
     /// Stored with every input of the task. If an offset lacks this field, every release assumes that work remains.
@@ -147,7 +147,7 @@ impl OperatorValues {
     pub(super) fn unknown_entries(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
         let is_known = |name: &String| {
             let mut known = processors.iter().map(|(known, _)| known);
-            TaskGraph::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)
+            Marks::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)
         };
         let mut bytes = 0;
         let unknown = self.named.iter().filter(|(name, _)| !is_known(name));

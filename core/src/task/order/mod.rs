@@ -41,13 +41,12 @@ use {
     lane::{Lane, LaneOutlook},
     merge::Merge,
     source::Source,
-    stamp::Stamp,
 };
 
 use super::{Task, TaskCollector, failure::failure, input::Input};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{TaskGraph, TopicRef, Topology},
+    dsl::engine::{Stamp, TaskGraph, TopicRef, Topology},
     error::{Error, ErrorKind, Result},
 };
 
@@ -80,17 +79,17 @@ impl TaskOrder {
     /// `rewind_stream_time` resets a clock that a bad timestamp has moved into the future. Stamps never decrease, so
     /// they stay in the future. The clock then follows the timestamp of the next record instead of its stamp.
     #[inline(always)]
-    fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> u128 {
+    fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> Stamp {
         let limit = outlook.limit(self.slack_ms);
         let Some(wall_ms) = self.max_trusted_ms.filter(|wall_ms| limit.time() > *wall_ms) else {
-            return limit.0;
+            return limit;
         };
         let head = lane
             .inputs
             .get(outlook.head.input)
             .filter(|_| outlook.may_proceed(self.slack_ms));
         let timestamp = head.and_then(|n| lane::next_timestamp(&inputs[*n]));
-        timestamp.map_or(0, |timestamp| Stamp::after(timestamp.min(wall_ms)).0)
+        timestamp.map_or(Stamp::default(), |timestamp| Stamp::after(timestamp.min(wall_ms)))
     }
 }
 
@@ -171,31 +170,19 @@ impl Task {
             // batch only if the task has a record. Due work must also run in a task that has no record.
             while done < max || lane.has_due_work {
                 let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
-                let limit = lane
-                    .has_due_work
-                    .then(|| order.clock_limit(lane, &outlook, &self.inputs));
-                if let Some(limit) = limit {
-                    let has_run = self
-                        .graph
-                        .run_due(Some(lane.number), limit, &mut || should_continue(&self.graph));
-                    if has_run.map_err(|e| failure(*e, &self.name))? {
-                        self.dirty = true;
-                        match should_continue(&self.graph) {
-                            true => continue,
-                            false => break 'lanes,
-                        }
-                    }
-                }
-                if done >= max || !outlook.may_proceed(order.slack_ms) {
+                let (graph, head) = (&self.graph, outlook.head);
+                let due = lane.due_until(|| order.clock_limit(lane, &outlook, &self.inputs));
+                let record = (done < max && outlook.may_proceed(order.slack_ms)).then_some((head.stamp, lane.number));
+                let has_run = graph.run_due_or_enter(due, record, &mut || should_continue(graph));
+                let has_run = has_run.map_err(|e| failure(*e, &self.name))?;
+                if !has_run && record.is_none() {
                     break;
                 }
-                if let Some(limit) = limit {
-                    self.graph.enter_stamp(lane.number, limit);
-                }
-                let (stamp, input) = (outlook.head.stamp, &mut self.inputs[lane.inputs[outlook.head.input]]);
-                order.collector.stamper.current.set((lane.number, stamp));
                 self.dirty = true;
-                done += usize::from(lane::process(input, stamp, order.slack_ms, &self.graph, &self.name)?);
+                if !has_run {
+                    let input = &mut self.inputs[lane.inputs[head.input]];
+                    done += usize::from(lane::process(input, head.stamp, order.slack_ms, graph, &self.name)?);
+                }
                 if !should_continue(&self.graph) {
                     break 'lanes;
                 }

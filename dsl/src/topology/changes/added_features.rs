@@ -36,7 +36,7 @@ pub fn mark_added_features(
             _ if own_topics.is_empty() => continue,
             Some(time) => *time,
             // The operator has a committed clock, so it has run before and was not just added.
-            None if marks.known_clocks.borrow().contains(&index) => -1,
+            None if marks.has_known_clock(index) => -1,
             None if members.contains(&index) => upstream.fold(time_read_from(graph, &own_topics), i64::max),
             None => time_read_from(graph, &own_topics),
         };

@@ -91,7 +91,7 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
 
 /// Returns the highest timestamp that a task had read from these topics when it was opened, or -1.
 pub(super) fn time_read_from(graph: &TaskGraph, topics: &[TopicRef]) -> i64 {
-    let times = graph.context.marks.source_times.borrow();
+    let times = graph.context.marks.source_times();
     let sources = graph.sources().iter().zip(&*times);
     let read = sources.filter(|(topic, _)| topics.contains(topic));
     read.fold(-1, |highest, (_, time)| highest.max(*time))

@@ -6,8 +6,8 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
 use super::backfill::{BackfillPlan, plan_backfill_with};
-use crate::engine::{NoOutput, TaskEnvironment, TaskGraph};
-use crate::topology::{Subtopology, Topology, instantiate::assemble_task};
+use crate::engine::{GraphOptions, GraphPart, NoOutput, TaskEnvironment, TaskGraph};
+use crate::topology::{Subtopology, Topology};
 
 /// The committed state of a task, as read from the cluster.
 pub struct CommittedTask {
@@ -56,6 +56,6 @@ pub(super) fn build_empty_task(topology: &Topology, subtopology: &Subtopology) -
         handlers: Arc::default(),
         wall_clock_ms: 0,
     };
-    // The processors are created, but never initialized.
-    assemble_task(topology, subtopology.id, environment, false).ok()
+    let options = GraphOptions::standalone(GraphPart::DormantTask(subtopology.id));
+    topology.instantiate(environment, options).ok()
 }

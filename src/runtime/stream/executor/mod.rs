@@ -83,12 +83,9 @@ impl TaskExecutor {
     fn begin_round(&mut self, manager: &mut TaskManager, now: Now) {
         self.output.wall_ms.set(now.wall_ms);
         for task in manager.running_mut() {
-            task.check_backlog(now.elapsed);
+            task.pause.update(task.graph().state().is_behind(), now.elapsed);
             // After a pause, the previous round's clock would make current records seem to be from the future.
-            task.graph().replay_at(now.wall_ms);
-            if let Some(clock) = self.cx.clock.coarse_ms() {
-                task.graph().time_calls(clock);
-            }
+            task.graph().context().set_wall_clock(now.wall_ms);
         }
         self.caches.begin_round(manager.running());
     }
@@ -130,7 +127,7 @@ impl TaskExecutor {
                 let Some(task) = task.filter(|_| !round.is_over && !preparations.is_blocked_by_keys(id)) else {
                     continue;
                 };
-                if let Some(at) = task.paused_until(now.elapsed) {
+                if let Some(at) = task.pause.next_check(now.elapsed) {
                     work.wake_by(at);
                     continue;
                 }
@@ -138,7 +135,7 @@ impl TaskExecutor {
                     work.made_progress |= moved;
                     continue;
                 }
-                if preparations.is_blocked_by_operators(id) || task.graph().has_stale_versions() {
+                if preparations.is_blocked_by_operators(id) || task.graph().context().has_stale_versions() {
                     continue;
                 }
                 let is_interleaved = !preparations.migrates_keys(id) && self.interleaving.includes(id);
@@ -167,7 +164,7 @@ impl TaskExecutor {
                 dropped.add(&task.newly_dropped());
                 self.cx
                     .metrics
-                    .add_fired_and_expired(task.graph().take_deadline_counts());
+                    .add_fired_and_expired(task.graph().deadlines().take_deadline_counts());
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;
