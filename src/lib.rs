@@ -99,9 +99,12 @@ use millstream_core::{assignor, commit, mutants, restore, task};
 pub use millstream_dsl as dsl;
 pub use millstream_dsl::json_serde;
 pub use millstream_state as state;
+/// For the command-line tool.
+/// For the command-line tool.
+#[doc(hidden)]
+pub use runtime::io::scan::{BlockingScan, ScanBatch};
 pub use runtime::{Stall, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
-/// For the command-line tool.
 #[doc(hidden)]
 pub use task::order::{is_marker, unstamped};
 #[doc(inline)]

@@ -3,15 +3,13 @@
 
 use std::{
     ops::Range,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-use super::POLL_INTERVAL;
 use crate::{
-    cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
+    cluster::{Cluster, Isolation, StartOffset, TopicPartition},
     error::Result,
-    runtime::io::wake::{Park, ThreadWaker},
+    runtime::io::scan::BlockingScan,
     task::order::is_marker,
 };
 
@@ -24,8 +22,7 @@ const MAX_MARKERS: i64 = 100_000;
 /// Reads the unprocessed records of repartition topics. Its consumer is created on first use.
 #[derive(Default)]
 pub(super) struct MarkerReader {
-    consumer: Option<Box<dyn Consumer>>,
-    waker: Arc<ThreadWaker>,
+    scan: Option<BlockingScan>,
 }
 
 impl MarkerReader {
@@ -39,48 +36,28 @@ impl MarkerReader {
         if unread.iter().any(|(_, range)| range.end - range.start > MAX_MARKERS) {
             return Ok(false);
         }
-        let config = ConsumerConfig::new(format!("{application_id}-progress"), Isolation::ReadUncommitted);
-        let consumer = match &mut self.consumer {
-            Some(consumer) => consumer,
-            none => none.insert(cluster.consumer_of(application_id, &config, self.waker.clone())?),
+        let scan = match &mut self.scan {
+            Some(scan) => scan,
+            none => none.insert(BlockingScan::new(
+                &format!("{application_id}-progress"),
+                Isolation::ReadUncommitted,
+                |config, waker| cluster.consumer_of(application_id, config, waker),
+            )?),
         };
         let assigned = unread
             .iter()
-            .try_for_each(|(partition, range)| consumer.assign(partition, StartOffset::At(range.start)));
+            .try_for_each(|(partition, range)| scan.consumer.assign(partition, StartOffset::At(range.start)));
         let deadline = Instant::now() + READ_TIMEOUT;
         let found = assigned.map(|()| {
-            unread
-                .iter()
-                .all(|part| read_only_markers(consumer.as_mut(), part, &self.waker, deadline))
+            let read: Result<bool> = scan.read(&mut unread.to_vec(), READ_TIMEOUT, |_, batch| {
+                Ok(Instant::now() < deadline && batch.fetched().all(|record| is_marker(record.value)))
+            });
+            // The records may have been purged since the offsets were read.
+            read.unwrap_or(false)
         });
-        unread.iter().for_each(|(partition, _)| consumer.unassign(partition));
+        unread
+            .iter()
+            .for_each(|(partition, _)| scan.consumer.unassign(partition));
         Ok(found?)
     }
-}
-
-/// Returns whether the range was read to its end before the deadline and contains only markers.
-fn read_only_markers(
-    consumer: &mut dyn Consumer,
-    (partition, range): &(TopicPartition, Range<i64>),
-    waker: &ThreadWaker,
-    deadline: Instant,
-) -> bool {
-    let mut next = range.start;
-    while next < range.end && Instant::now() < deadline {
-        match consumer.fetch(partition, 1000) {
-            Ok(Fetched::Records(records)) => {
-                for record in (0..records.len()).map(|n| records.get(n)) {
-                    if !is_marker(record.value) {
-                        return false;
-                    }
-                    next = record.offset + 1;
-                }
-            }
-            Ok(Fetched::End { position }) => next = position,
-            Ok(Fetched::Nothing) if consumer.serve().is_ok() => waker.wait(POLL_INTERVAL),
-            // The records may have been purged since the offsets were read.
-            Ok(Fetched::Nothing) | Err(_) => return false,
-        }
-    }
-    next >= range.end
 }

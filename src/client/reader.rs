@@ -1,24 +1,20 @@
 //! Reads typed records from one topic.
 use std::{
     collections::VecDeque,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-use super::{POLL_INTERVAL, TIMEOUT, decode, timeout_error, unknown_topic_error};
+use super::{TIMEOUT, decode, timeout_error, unknown_topic_error};
 use crate::{
-    cluster::{Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
+    cluster::{Admin, Cluster, Isolation, StartOffset, TopicPartition},
     dsl::{
         engine::RawRecord,
         prelude::Headers,
         serde::{SerdeContext, SharedSerde},
     },
     error::Result,
-    runtime::io::wake::{Park, ThreadWaker},
+    runtime::io::scan::{BlockingScan, Ranges},
 };
-
-/// The maximum number of records per fetch and partition.
-const MAX_FETCH_RECORDS: usize = 500;
 
 /// A record that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,12 +39,10 @@ pub struct ReceivedRecord<K, V> {
 ///
 /// Records are ordered within a partition. After an error, fetched records may be lost, so create a new reader.
 pub struct Reader<K, V> {
-    consumer: Box<dyn Consumer>,
+    scan: BlockingScan,
     admin: Box<dyn Admin>,
-    waker: Arc<ThreadWaker>,
-    partitions: Vec<TopicPartition>,
-    /// The next offset of each partition, or -1 if unknown.
-    positions: Vec<i64>,
+    /// Each range starts at the next offset of its partition, or at -1 if that is unknown. Each read sets the ends.
+    ranges: Ranges,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     fetched_records: VecDeque<ReceivedRecord<K, V>>,
@@ -62,10 +56,11 @@ impl<K, V> Reader<K, V> {
         value: SharedSerde<V>,
         start: StartOffset,
     ) -> Result<Self> {
-        let waker = Arc::new(ThreadWaker::default());
-        let config = ConsumerConfig::new(format!("millstream-reader-{topic}"), Isolation::ReadCommitted);
-        let mut consumer = cluster.consumer(&config, waker.clone())?;
-        let mut admin = cluster.admin(&config.client_id)?;
+        let client_id = format!("millstream-reader-{topic}");
+        let mut scan = BlockingScan::new(&client_id, Isolation::ReadCommitted, |config, waker| {
+            cluster.consumer(config, waker)
+        })?;
+        let mut admin = cluster.admin(&client_id)?;
         let partitions = admin.partitions(&[topic.to_owned()], TIMEOUT)?;
         if partitions.is_empty() {
             return Err(unknown_topic_error(topic));
@@ -82,14 +77,16 @@ impl<K, V> Reader<K, V> {
             } else {
                 StartOffset::At(*position)
             };
-            consumer.assign(partition, from)?;
+            scan.consumer.assign(partition, from)?;
         }
         Ok(Self {
-            consumer,
+            scan,
             admin,
-            waker,
-            partitions,
-            positions,
+            ranges: partitions
+                .into_iter()
+                .zip(positions)
+                .map(|(p, next)| (p, next..next))
+                .collect(),
             key,
             value,
             fetched_records: VecDeque::new(),
@@ -102,22 +99,14 @@ impl<K, V> Reader<K, V> {
     /// `Processing` if a key or value cannot be deserialized; otherwise the cluster's error.
     pub fn next(&mut self, within: Duration) -> Result<Option<ReceivedRecord<K, V>>> {
         let start = Instant::now();
-        loop {
-            if let Some(record) = self.fetched_records.pop_front() {
-                return Ok(Some(record));
-            }
-            self.consumer.serve()?;
-            for index in 0..self.partitions.len() {
-                self.fetch(index)?;
-            }
-            let left = within.saturating_sub(start.elapsed());
-            if self.fetched_records.is_empty() {
-                if left.is_zero() {
-                    return Ok(None);
-                }
-                self.waker.wait(left.min(POLL_INTERVAL));
+        while self.fetched_records.is_empty() {
+            self.ranges.iter_mut().for_each(|(_, range)| range.end = i64::MAX);
+            self.read(within.saturating_sub(start.elapsed()), |_| false)?;
+            if start.elapsed() >= within {
+                break;
             }
         }
+        Ok(self.fetched_records.pop_front())
     }
 
     /// Passes every record up to the topic's current end to `each`.
@@ -125,57 +114,36 @@ impl<K, V> Reader<K, V> {
     /// # Errors
     /// Same as [`next`](Self::next), and `Timeout` if nothing arrives for 30 s.
     pub fn read_to_end(&mut self, mut each: impl FnMut(ReceivedRecord<K, V>)) -> Result<()> {
-        let bounds = self
-            .admin
-            .offsets(&self.partitions, Isolation::ReadCommitted, TIMEOUT)?;
-        let mut progressed_at = Instant::now();
-        loop {
-            self.fetched_records.drain(..).for_each(&mut each);
-            let before = self.positions.clone();
-            self.consumer.serve()?;
-            let mut at_end = true;
-            for (index, (first, end)) in bounds.iter().enumerate() {
-                let is_at_end = |positions: &[i64]| first == end || positions.get(index).is_none_or(|next| next >= end);
-                if !is_at_end(&self.positions) {
-                    self.fetch(index)?;
-                }
-                at_end &= is_at_end(&self.positions);
-            }
-            if at_end {
-                self.fetched_records.drain(..).for_each(&mut each);
-                return Ok(());
-            }
-            if self.positions != before {
-                progressed_at = Instant::now();
-            } else if progressed_at.elapsed() > TIMEOUT {
-                return Err(timeout_error("has not delivered the remaining records"));
-            } else {
-                self.waker.wait(POLL_INTERVAL);
-            }
+        let partitions = Vec::from_iter(self.ranges.iter().map(|(partition, _)| partition.clone()));
+        let bounds = self.admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
+        for ((_, range), (first, end)) in self.ranges.iter_mut().zip(bounds) {
+            range.end = if first == end { range.start } else { end };
+        }
+        self.fetched_records.drain(..).for_each(&mut each);
+        let is_complete = self.read(TIMEOUT, |records| {
+            records.drain(..).for_each(&mut each);
+            true
+        })?;
+        match is_complete {
+            true => Ok(()),
+            false => Err(timeout_error("has not delivered the remaining records")),
         }
     }
 
-    /// Buffers at most one fetched batch of a partition.
-    fn fetch(&mut self, index: usize) -> Result<()> {
-        let (Some(partition), Some(next)) = (self.partitions.get(index), self.positions.get_mut(index)) else {
-            return Ok(());
-        };
-        match self.consumer.fetch(partition, MAX_FETCH_RECORDS)? {
-            Fetched::Records(batch) => {
-                for index in 0..batch.len() {
-                    let record = batch.get(index);
-                    *next = record.offset + 1;
-                    let received = decode_record(&self.key, &self.value, partition, &record);
-                    self.fetched_records.push_back(
-                        received
-                            .map_err(|e| e.at(partition.topic.clone(), partition.partition).offset(record.offset))?,
-                    );
-                }
+    /// Buffers each batch of [`BlockingScan::read`], and passes the buffer to `visit`.
+    fn read(
+        &mut self,
+        timeout: Duration,
+        mut visit: impl FnMut(&mut VecDeque<ReceivedRecord<K, V>>) -> bool,
+    ) -> Result<bool> {
+        self.scan.read(&mut self.ranges, timeout, |partition, batch| {
+            for record in batch.fetched() {
+                let received = decode_record(&self.key, &self.value, partition, &record)
+                    .map_err(|e| e.at(partition.topic.clone(), partition.partition).offset(record.offset))?;
+                self.fetched_records.push_back(received);
             }
-            Fetched::End { position } => *next = position,
-            Fetched::Nothing => {}
-        }
-        Ok(())
+            Ok(visit(&mut self.fetched_records))
+        })
     }
 }
 

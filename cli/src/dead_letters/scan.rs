@@ -1,13 +1,12 @@
 //! Reads a topic from its first record to its current end.
-use std::{
-    sync::Arc,
-    thread::{self, Thread},
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 use indicatif::ProgressBar;
-use millstream::cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition, Waker};
-use millstream::dsl::engine::RawRecord;
+use millstream::{
+    BlockingScan,
+    cluster::{Cluster, Isolation, StartOffset, TopicPartition},
+    dsl::engine::RawRecord,
+};
 
 use super::letter::Letter;
 use crate::{
@@ -16,25 +15,7 @@ use crate::{
     failure::{Exit, Failure, Result},
 };
 
-const MAX_FETCH_RECORDS: usize = 500;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest sleep between polls.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Wakes the thread that created it.
-pub(super) struct ThreadWaker(Thread);
-
-impl ThreadWaker {
-    pub(super) fn for_current_thread() -> Arc<Self> {
-        Arc::new(Self(thread::current()))
-    }
-}
-
-impl Waker for ThreadWaker {
-    fn wake(&self) {
-        self.0.unpark();
-    }
-}
 
 type Visitor<'a> = dyn FnMut(&TopicPartition, &RawRecord<'_>) -> Result + 'a;
 
@@ -74,53 +55,23 @@ impl OffsetRanges {
 
     /// Visits every committed record, one partition at a time.
     pub(crate) fn read_raw(&self, cluster: &dyn Cluster, bar: &ProgressBar, visit: &mut Visitor<'_>) -> Result {
-        let config = ConsumerConfig::new(CLIENT_ID, Isolation::ReadCommitted);
-        let mut consumer = cluster.consumer(&config, ThreadWaker::for_current_thread())?;
+        let mut scan = BlockingScan::new(CLIENT_ID, Isolation::ReadCommitted, |config, waker| {
+            cluster.consumer(config, waker)
+        })?;
         for (partition, (first, end)) in self.0.iter().filter(|(_, (first, end))| first < end) {
-            consumer.assign(partition, StartOffset::At(*first))?;
-            read_partition(consumer.as_mut(), partition, (*first, *end), bar, visit)?;
-            consumer.unassign(partition);
+            scan.consumer.assign(partition, StartOffset::At(*first))?;
+            let is_complete = scan.read(&mut [(partition.clone(), *first..*end)], READ_TIMEOUT, |_, batch| {
+                batch.records().try_for_each(|record| visit(partition, &record))?;
+                bar.inc(batch.offset_count);
+                Ok::<_, Failure>(true)
+            })?;
+            if !is_complete {
+                let message = format!("timed out reading {}-{}", partition.topic, partition.partition);
+                return Err(Failure::new(Exit::Unreachable, message));
+            }
+            scan.consumer.unassign(partition);
         }
         bar.finish_and_clear();
         Ok(())
     }
-}
-
-fn read_partition(
-    consumer: &mut dyn Consumer,
-    partition: &TopicPartition,
-    (first, end): (i64, i64),
-    bar: &ProgressBar,
-    visit: &mut Visitor<'_>,
-) -> Result {
-    let (mut next, mut last_progress) = (first, Instant::now());
-    while next < end {
-        let before = next;
-        consumer.serve()?;
-        match consumer.fetch(partition, MAX_FETCH_RECORDS)? {
-            Fetched::Records(batch) => {
-                for index in 0..batch.len() {
-                    let record = batch.get(index);
-                    if record.offset >= end {
-                        return Ok(());
-                    }
-                    next = record.offset + 1;
-                    visit(partition, &record)?;
-                }
-            }
-            // Transaction markers may follow the last record.
-            Fetched::End { position } => next = position,
-            Fetched::Nothing => {}
-        }
-        if next > before {
-            bar.inc(u64::try_from(next - before).unwrap_or(0));
-            last_progress = Instant::now();
-        } else if last_progress.elapsed() > READ_TIMEOUT {
-            let message = format!("timed out reading {}-{}", partition.topic, partition.partition);
-            return Err(Failure::new(Exit::Unreachable, message));
-        } else {
-            thread::park_timeout(POLL_INTERVAL);
-        }
-    }
-    Ok(())
 }

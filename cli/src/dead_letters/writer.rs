@@ -2,27 +2,42 @@
 //!
 //! After any failure, a letter is either both written and recorded, or neither.
 use std::{
-    thread,
+    sync::Arc,
+    thread::{self, Thread},
     time::{Duration, Instant},
 };
 
 use millstream::{
     cluster::{
-        Cluster, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Sent, Step,
+        Cluster, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Sent, Step, Waker,
     },
     partition_of,
 };
 
-use super::{
-    letter::{Letter, Source},
-    scan::{POLL_INTERVAL, ThreadWaker},
-};
+use super::letter::{Letter, Source};
 use crate::{
     admin::CLIENT_ID,
     failure::{Exit, Failure, Result},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest sleep between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Wakes the thread that created it.
+struct ThreadWaker(Thread);
+
+impl ThreadWaker {
+    fn for_current_thread() -> Arc<Self> {
+        Arc::new(Self(thread::current()))
+    }
+}
+
+impl Waker for ThreadWaker {
+    fn wake(&self) {
+        self.0.unpark();
+    }
+}
 
 pub(super) struct Writer<'a> {
     cluster: &'a dyn Cluster,

@@ -1,13 +1,20 @@
-//! Reads offset ranges of partitions during start-up, without blocking.
+//! Reads offset ranges of partitions. [`Scan`] is polled, and [`BlockingScan`] waits for the records.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use super::{
     retry::{AttemptResult, Failure, retry_if_missing},
-    wake::ThreadWaker,
+    wake::{Park, ThreadWaker},
 };
 use crate::{
-    cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
+    cluster::{
+        Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition,
+        Waker,
+    },
     dsl::engine::RawRecord,
     error::{Error, ErrorKind},
 };
@@ -15,8 +22,11 @@ use crate::{
 const BATCH_RECORDS: usize = 1_000;
 /// Limits the work of one `poll`, so that start-up can be cancelled between calls.
 const BATCHES_PER_STEP: usize = 100;
+const BLOCKING_BATCH_RECORDS: usize = 500;
+/// The longest wait between polls, in case the consumer misses a wake-up.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(in crate::runtime) type Ranges = Vec<(TopicPartition, Range<i64>)>;
+pub(crate) type Ranges = Vec<(TopicPartition, Range<i64>)>;
 
 /// Reads the records of one partition after another. After a [`Failure::Retriable`], start a new scan.
 pub(in crate::runtime) struct Scan {
@@ -24,23 +34,50 @@ pub(in crate::runtime) struct Scan {
     ranges: Ranges,
 }
 
-/// The next records of a [`Scan`].
-pub(in crate::runtime) struct ScanBatch {
+/// The next records of a range.
+pub struct ScanBatch {
     /// The index of their range.
     pub(in crate::runtime) index: usize,
     partition: i32,
     /// `None` if the scan has only passed transaction markers or aborted records.
-    records: Option<Box<dyn RecordBatch>>,
+    pub(in crate::runtime) records: Option<Box<dyn RecordBatch>>,
+    /// The number of offsets by which the range has advanced.
+    pub offset_count: u64,
     end: i64,
 }
 
 impl ScanBatch {
-    pub(in crate::runtime) fn records(&self) -> impl Iterator<Item = RawRecord<'_>> {
-        let all = self
-            .records
-            .iter()
-            .flat_map(|batch| (0..batch.len()).map(|n| batch.get(n)));
-        all.take_while(|record| record.offset < self.end)
+    /// Fetches from an assigned partition, and advances the start of `range`. Returns `None` if nothing has arrived.
+    pub(in crate::runtime) fn fetch(
+        consumer: &mut dyn Consumer,
+        partition: &TopicPartition,
+        range: &mut Range<i64>,
+        max_records: usize,
+    ) -> Result<Option<Self>, ClusterError> {
+        let (position, records) = match consumer.fetch(partition, max_records)? {
+            Fetched::Records(batch) if !batch.is_empty() => (batch.get(batch.len() - 1).offset + 1, Some(batch)),
+            Fetched::End { position } if position > range.start => (position, None),
+            _ => return Ok(None),
+        };
+        let start = std::mem::replace(&mut range.start, position);
+        Ok(Some(Self {
+            index: 0,
+            partition: partition.partition,
+            records,
+            offset_count: position.min(range.end).abs_diff(start),
+            end: range.end,
+        }))
+    }
+
+    /// Returns the records within the range.
+    pub fn records(&self) -> impl Iterator<Item = RawRecord<'_>> {
+        self.fetched().take_while(|record| record.offset < self.end)
+    }
+
+    /// Also returns the records beyond the range, which the consumer does not deliver again.
+    pub(crate) fn fetched(&self) -> impl Iterator<Item = RawRecord<'_>> {
+        let batch = self.records.iter();
+        batch.flat_map(|batch| (0..batch.len()).map(|n| batch.get(n)))
     }
 }
 
@@ -90,12 +127,9 @@ impl Scan {
             return Ok(None);
         };
         consumer.serve().map_err(retry_if_missing)?;
-        let (position, records) = match consumer.fetch(partition, BATCH_RECORDS).map_err(retry_if_missing)? {
-            Fetched::Records(batch) => (batch.len().checked_sub(1).map(|n| batch.get(n).offset + 1), Some(batch)),
-            Fetched::End { position } => (Some(position), None),
-            Fetched::Nothing => (None, None),
-        };
-        let Some(position) = position.filter(|position| *position > range.start) else {
+        let Some(batch) =
+            ScanBatch::fetch(consumer.as_mut(), partition, range, BATCH_RECORDS).map_err(retry_if_missing)?
+        else {
             let message = format!(
                 "start-up cannot read up to offset {}: the partition has no leader, or a transaction is still open",
                 range.end
@@ -103,15 +137,65 @@ impl Scan {
             let error = Error::new(ErrorKind::Retry, message).at(partition.topic.clone(), partition.partition);
             return Err(Failure::Pending(error));
         };
-        range.start = position;
         if range.is_empty() {
             consumer.unassign(partition);
         }
-        Ok(Some(ScanBatch {
-            index,
-            partition: partition.partition,
-            records,
-            end: range.end,
-        }))
+        Ok(Some(ScanBatch { index, ..batch }))
+    }
+}
+
+/// Reads ranges on the calling thread. Its consumer can be reused for further ranges.
+pub struct BlockingScan {
+    /// The caller assigns each partition at the start of its range.
+    pub consumer: Box<dyn Consumer>,
+    waker: Arc<ThreadWaker>,
+}
+
+impl BlockingScan {
+    /// Creates the consumer with `open`.
+    ///
+    /// # Errors
+    /// Propagates the error of `open`.
+    pub fn new(
+        client_id: &str,
+        isolation: Isolation,
+        open: impl FnOnce(&ConsumerConfig, Arc<dyn Waker>) -> Result<Box<dyn Consumer>, ClusterError>,
+    ) -> Result<Self, ClusterError> {
+        let waker = Arc::new(ThreadWaker::default());
+        let consumer = open(&ConsumerConfig::new(client_id, isolation), waker.clone())?;
+        Ok(Self { consumer, waker })
+    }
+
+    /// Passes one batch of each range to `visit`, in rounds, and returns whether all ranges were read to their ends. Stops
+    /// after a round in which `visit` has returned false, or if nothing arrives within `timeout`.
+    ///
+    /// # Errors
+    /// Propagates the errors of the consumer and of `visit`.
+    pub fn read<E: From<ClusterError>>(
+        &mut self,
+        ranges: &mut [(TopicPartition, Range<i64>)],
+        timeout: Duration,
+        mut visit: impl FnMut(&TopicPartition, &ScanBatch) -> Result<bool, E>,
+    ) -> Result<bool, E> {
+        let mut progressed_at = Instant::now();
+        while ranges.iter().any(|(_, range)| !range.is_empty()) {
+            let (mut is_idle, mut should_continue) = (true, true);
+            self.consumer.serve()?;
+            for (partition, range) in ranges.iter_mut().filter(|(_, range)| !range.is_empty()) {
+                if let Some(batch) = ScanBatch::fetch(self.consumer.as_mut(), partition, range, BLOCKING_BATCH_RECORDS)?
+                {
+                    should_continue &= visit(partition, &batch)?;
+                    (is_idle, progressed_at) = (false, Instant::now());
+                }
+            }
+            let left = timeout.saturating_sub(progressed_at.elapsed());
+            if !should_continue || (is_idle && left.is_zero()) {
+                return Ok(false);
+            }
+            if is_idle {
+                self.waker.wait(left.min(POLL_INTERVAL));
+            }
+        }
+        Ok(true)
     }
 }

@@ -11,10 +11,10 @@ use std::{
 };
 
 use crate::{
-    cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TaskId, TopicPartition},
+    cluster::{Consumer, ErrorClass, RecordBatch, StartOffset, TaskId, TopicPartition},
     error::{Error, ErrorKind, Result},
     restore::Replay,
-    runtime::{restore::source_tables::SourceTable, stream::context::BATCH_RECORDS},
+    runtime::{io::scan::ScanBatch, restore::source_tables::SourceTable, stream::context::BATCH_RECORDS},
     state::{ChangeLogger, Headers, Rows, StateError},
     task::{TableMarker, Task, TaskCollector},
 };
@@ -261,16 +261,13 @@ fn read(
     end: i64,
     each: impl FnOnce(&dyn RecordBatch) -> Result<()>,
 ) -> Result<Option<bool>> {
-    match consumer.fetch(partition, BATCH_RECORDS) {
-        Ok(Fetched::Records(records)) => {
-            each(records.as_ref())?;
-            Ok(records
-                .len()
-                .checked_sub(1)
-                .map(|last| records.get(last).offset + 1 >= end))
-        }
-        Ok(Fetched::End { position }) => Ok((position >= end).then_some(true)),
-        Ok(Fetched::Nothing) => Ok(None),
+    // The consumer started at the earliest offset, whose value is not known.
+    let mut unread = i64::MIN..end;
+    match ScanBatch::fetch(consumer, partition, &mut unread, BATCH_RECORDS) {
+        Ok(batch) => match batch.and_then(|batch| batch.records) {
+            Some(records) => each(records.as_ref()).map(|()| Some(unread.is_empty())),
+            None => Ok(unread.is_empty().then_some(true)),
+        },
         Err(error) if error.class == ErrorClass::Retry => Ok(None),
         Err(error) => Err(Error::from(error).at(partition.topic.clone(), partition.partition)),
     }
