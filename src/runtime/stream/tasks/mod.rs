@@ -1,13 +1,17 @@
 //! The tasks of a stream thread, from their assignment to their closing.
 
+#[path = "prepare/changelog.rs"]
 mod backfill;
 mod expiry;
+#[path = "prepare/keys.rs"]
 mod key_migration;
+#[path = "prepare/operators.rs"]
 mod migration;
 mod opening;
 mod runnable;
 mod slot;
 mod starts;
+#[path = "prepare/state_move.rs"]
 mod state_move;
 
 use std::{
