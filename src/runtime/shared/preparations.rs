@@ -10,3 +10,16 @@ pub(in crate::runtime) fn backfill_error(obstacle: ProcessError) -> Error {
         .operator(obstacle.node)
         .advised("apply this remedy, or start the previous version again")
 }
+
+/// A move begins by processing pending input, but a back-fill must come before any input.
+pub(in crate::runtime) fn move_with_backfill_error() -> Error {
+    let message = "rows must move between partitions, and the deployment also adds an operator to a table";
+    Error::new(ErrorKind::TopologyChanged, message).advised("deploy the new key encoding alone first")
+}
+
+/// From `MovePhase::Aligned` on, the tasks of a move rely on having emitted the same windows. A version that takes over
+/// an unfinished move must therefore not close further ones.
+pub(in crate::runtime) fn retention_during_move_error() -> Error {
+    let message = "rows are moving between partitions, and this version shortens a retention";
+    Error::new(ErrorKind::TopologyChanged, message).advised("let the version that began the move finish it first")
+}

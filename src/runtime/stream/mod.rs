@@ -167,7 +167,7 @@ impl StreamThread {
 
     /// Runs one round, and starts a commit if one is due.
     fn process(&mut self, now: Now) -> Result<Next> {
-        let is_migrating = self.tasks.step_migrations(now)?;
+        let is_preparing = self.tasks.prepare(now)?;
         let (mut work, at) = self.work(now, LONGEST_ROUND)?;
         let now = Now { elapsed: at, ..now };
         let commits_early = self
@@ -189,7 +189,7 @@ impl StreamThread {
             self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        if work.made_progress || is_migrating {
+        if work.made_progress || is_preparing {
             return Ok(Next::Again);
         }
         self.committer.log_held_changes(&self.tasks, now)?;

@@ -2,6 +2,7 @@
 
 mod guarantees;
 mod key_fields;
+mod key_fields_and_grace;
 mod manifest_topic;
 mod overlap;
 mod partitions;

@@ -27,7 +27,7 @@ use crate::{
         shared::topology::find_subtopology,
         stream::{
             context::{BACKOFF, BATCH_RECORDS, ThreadContext},
-            tasks::{Runnable, TaskManager},
+            tasks::{Readiness, Runnable, TaskManager},
         },
     },
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
@@ -176,9 +176,7 @@ impl TaskExecutor {
         self.interleaving.begin_round(waits, timeouts, now.elapsed);
         let (cx, caches) = (&*self.cx, &mut self.caches);
         let Runnable {
-            mut slots,
-            consumer,
-            preparations,
+            mut slots, consumer, ..
         } = manager.runnable();
         let mut pass = InterleavedPass {
             cx,
@@ -195,16 +193,15 @@ impl TaskExecutor {
             let Some(group) = self.interleaving.groups.get_mut(&id.subtopology) else {
                 continue;
             };
-            let is_migrating = preparations.migrates_keys(id) || preparations.is_blocked_by_operators(id);
-            match task.filter(|_| !is_migrating && !preparations.has_backfill(id)) {
-                Some(task) => {
+            match task {
+                Some((task, Readiness::Ready)) => {
                     pass.refill(task, group)?;
                     running.entry(id.subtopology).or_default().push(task);
                 }
-                None if waits && group.plan.across_tasks => {
+                _ if waits && group.plan.across_tasks => {
                     restoring.insert(id.subtopology, id);
                 }
-                None => {}
+                _ => {}
             }
         }
         for (id, group) in &mut self.interleaving.groups {

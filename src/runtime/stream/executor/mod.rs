@@ -24,7 +24,7 @@ pub(super) use round::{LONGEST_ROUND, RoundOutcome};
 
 use super::{
     context::{ThreadContext, ThreadHandles},
-    tasks::{Runnable, TaskManager},
+    tasks::{Readiness, Runnable, TaskManager},
 };
 use crate::{
     clock::Now,
@@ -123,25 +123,21 @@ impl TaskExecutor {
         let Runnable {
             mut slots,
             consumer,
-            mut preparations,
+            commit_requested,
         } = manager.runnable();
         for part in task_ranges(self.interrupted_task.take()) {
             for (id, task) in slots.range(part) {
-                let Some(task) = task.filter(|_| !round.is_over && !preparations.is_blocked_by_keys(id)) else {
+                let Some((task, readiness)) = task.filter(|_| !round.is_over) else {
                     continue;
                 };
                 if let Some(at) = task.paused_until(now.elapsed) {
                     work.wake_by(at);
                     continue;
                 }
-                if let Some(moved) = preparations.step_backfill(task, consumer)? {
-                    work.made_progress |= moved;
+                if readiness < Readiness::Draining || task.graph().has_stale_versions() {
                     continue;
                 }
-                if preparations.is_blocked_by_operators(id) || task.graph().has_stale_versions() {
-                    continue;
-                }
-                let is_interleaved = !preparations.migrates_keys(id) && self.interleaving.includes(id);
+                let is_interleaved = readiness == Readiness::Ready && self.interleaving.includes(id);
                 // Give a task with a record cache a long turn. On a backlog, the cache then merges more updates than if
                 // many tasks took short turns.
                 let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
@@ -161,9 +157,7 @@ impl TaskExecutor {
                 task.punctuate(now.wall_ms, round.fresh_time_budget())?;
                 self.caches.flush_excess(task, &mut round)?;
                 work.made_progress |= task.graph().wants_poll();
-                if task.graph().take_commit_request() {
-                    preparations.request_commit();
-                }
+                *commit_requested |= task.graph().take_commit_request();
                 dropped.add(&task.newly_dropped());
                 self.cx
                     .metrics

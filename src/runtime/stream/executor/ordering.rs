@@ -9,7 +9,7 @@ use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
     error::Result,
-    runtime::stream::tasks::{Runnable, TaskManager},
+    runtime::stream::tasks::{Readiness, Runnable, TaskManager},
 };
 
 const MARKER_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,14 +42,12 @@ impl TaskExecutor {
         };
         let mut publishes = false;
         let Runnable {
-            mut slots,
-            consumer,
-            preparations,
+            mut slots, consumer, ..
         } = manager.runnable();
-        for task in slots.running() {
-            if preparations.migrates_keys(task.id()) || preparations.is_blocked_by_operators(task.id()) {
+        for (_, task) in slots.range(..) {
+            let Some((task, Readiness::MarkersOnly | Readiness::Ready)) = task else {
                 continue;
-            }
+            };
             task.end_scans(consumer)?;
             work.made_progress |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
             if let Some(seen) = task.newly_seen() {

@@ -1,18 +1,11 @@
 //! The tasks of a stream thread, from their assignment to their closing.
 
-#[path = "prepare/changelog.rs"]
-mod backfill;
 mod expiry;
-#[path = "prepare/keys.rs"]
-mod key_migration;
-#[path = "prepare/operators.rs"]
-mod migration;
 mod opening;
+mod prepare;
 mod runnable;
 mod slot;
 mod starts;
-#[path = "prepare/state_move.rs"]
-mod state_move;
 
 use std::{
     collections::BTreeMap,
@@ -22,6 +15,8 @@ use std::{
 };
 
 pub(crate) use opening::task_build_error;
+pub(super) use prepare::Readiness;
+use prepare::{PreparationState, Preparations};
 pub(super) use runnable::Runnable;
 use slot::Slot;
 pub(super) use starts::RequiredCommit;
@@ -34,7 +29,6 @@ use crate::{
     clock::Now,
     cluster::{Consumer, GroupClient, TaskId, TaskLists},
     dsl::engine::{Subtopology, repeats},
-    error::Result,
     failpoint::fail_point,
     metrics::thread::MetricsRecorder,
     runtime::{
@@ -69,10 +63,7 @@ pub(super) struct TaskManager {
     resume_at: Duration,
     /// Tasks with corrupt state, which is wiped when they are closed.
     corrupt_tasks: Vec<String>,
-    backfills: backfill::Backfills,
-    key_migrations: BTreeMap<TaskId, key_migration::PendingKeyMigration>,
-    migrations: migration::Migrations,
-    peers: state_move::PeerOffsets,
+    preparation: PreparationState,
     /// Whether a commit is needed before its interval ends.
     commit_requested: bool,
 }
@@ -99,10 +90,7 @@ impl TaskManager {
             opened: channel(),
             resume_at: Duration::ZERO,
             corrupt_tasks: Vec::new(),
-            backfills: backfill::Backfills::default(),
-            key_migrations: BTreeMap::new(),
-            migrations: migration::Migrations::default(),
-            peers: state_move::PeerOffsets::default(),
+            preparation: PreparationState::default(),
             commit_requested: false,
             cx,
         }
@@ -158,22 +146,8 @@ impl TaskManager {
 
     /// Returns whether every task has been restored and migrated.
     pub(super) fn are_all_running(&self) -> bool {
-        self.slots.values().all(Slot::is_running)
-            && self.key_migrations.is_empty()
-            && !self.migrations.has_unemitted_results()
-    }
-
-    /// Returns whether any task must still commit its start offsets, or complete a migration or a backfill.
-    pub(super) fn has_preparations(&self) -> bool {
-        !self.starts.waiting.is_empty()
-            || !self.key_migrations.is_empty()
-            || !self.migrations.is_empty()
-            || self.slots.keys().any(|id| self.backfills.is_pending(*id))
-    }
-
-    /// Advances each migration by one step, and returns whether there is more to do immediately.
-    pub(super) fn step_migrations(&mut self, now: Now) -> Result<bool> {
-        Ok(self.migrate_keys(now)? | self.migrate()?)
+        let mut queues = self.slots.values().map(Slot::preparations);
+        queues.all(|queue| queue.is_some_and(Preparations::is_migrated))
     }
 
     /// Makes the next restart wipe the state of this task.
@@ -312,7 +286,7 @@ impl TaskManager {
     /// Closes a task, removes its slot and drops its uncommitted writes.
     fn close_task(&mut self, id: TaskId, clean: bool) {
         self.cx.views.withdraw_active(id, self.link.member);
-        self.migrations.cancel(id);
+        self.preparation.forget(id);
         if let Some(slot) = self.slots.remove(&id) {
             self.release_slot(slot, clean);
         }
@@ -320,9 +294,8 @@ impl TaskManager {
 
     fn release_slot(&mut self, slot: Slot, clean: bool) {
         match slot {
-            Slot::Running(task) => {
-                self.key_migrations.remove(&task.id());
-                self.backfills.cancel(task.id(), self.consumer.as_mut());
+            Slot::Running(task, preparations) => {
+                preparations.cancel(self.consumer.as_mut());
                 for partition in task.partitions() {
                     self.consumer.unassign(partition);
                 }

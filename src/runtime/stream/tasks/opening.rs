@@ -3,7 +3,11 @@
 
 use std::{rc::Rc, sync::Arc, time::Instant};
 
-use super::{TaskManager, slot::Slot};
+use super::{
+    TaskManager,
+    prepare::{ChangelogBackfill, Preparations},
+    slot::Slot,
+};
 use crate::{
     clock::Now,
     cluster::{
@@ -104,7 +108,7 @@ impl TaskManager {
                     committed: committed.clone(),
                     inputs: self.link.shared.inputs(task),
                     coverage: self.expiry.coverage(),
-                    retained: self.migrations.retained(task),
+                    retained: self.preparation.retained(task),
                     reply: self.opened.0.clone(),
                     waker: self.cx.waker.clone(),
                 }));
@@ -158,17 +162,18 @@ impl TaskManager {
                 self.starts.suspected_offset_loss.remove(&opened.task);
                 // Operators read their stores while they are built, which can fail. The task is then opened again, in
                 // case the thread survives the error.
-                let mut task = self
+                let (mut task, changelogs) = self
                     .build(opened.task, task, now)
                     .inspect_err(|_| self.restart_task(opened.task))?;
-                if let Some(view) = self.check_keys(&mut task, view) {
-                    self.cx.views.publish_active(opened.task, self.link.member, view);
-                }
+                // A rejected task enters its slot too, so that the restart closes it.
+                let (preparations, planned) = match self.plan_preparations(&mut task, view, changelogs) {
+                    Ok(preparations) => (preparations, Ok(())),
+                    Err(error) => (Preparations::default(), Err(error)),
+                };
                 if let Some(slot) = self.slots.get_mut(&opened.task) {
-                    slot.transition_to(Slot::Running(Box::new(task)));
+                    slot.transition_to(Slot::Running(Box::new(task), preparations));
                 }
-                self.plan_migration(opened.task)
-                    .inspect_err(|_| self.restart_task(opened.task))
+                planned.inspect_err(|_| self.restart_task(opened.task))
             }
             // The task was revoked while it was being opened.
             Ok(task) => {
@@ -190,7 +195,7 @@ impl TaskManager {
         }
     }
 
-    fn build(&mut self, id: TaskId, opened: OpenedTask, now: Now) -> Result<Task> {
+    fn build(&mut self, id: TaskId, opened: OpenedTask, now: Now) -> Result<(Task, Vec<ChangelogBackfill>)> {
         let unknown = "the group assigned a task this topology does not have";
         let subtopology = self.subtopology(id);
         let subtopology = subtopology.ok_or_else(|| Error::new(ErrorKind::Topology, unknown))?;
@@ -259,8 +264,8 @@ impl TaskManager {
         for input in 0..task.inputs() {
             task.assign(input, self.consumer.as_mut())?;
         }
-        self.backfills.begin(&mut task, opened.tables, &collector);
-        Ok(task)
+        let changelogs = self.preparation.plan_changelogs(&mut task, opened.tables, &collector);
+        Ok((task, changelogs))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The lifecycle of a task on its stream thread.
 
+use super::prepare::Preparations;
 use crate::task::{Phase, Task};
 
 /// A task in one of its phases.
@@ -8,7 +9,8 @@ pub(super) enum Slot {
     Created,
     /// The state updater is restoring the task. The number is the `ticket` that identifies the `OpenRequest`.
     Restoring(u64),
-    Running(Box<Task>),
+    /// The task is built and takes part in commits. Its preparations decide whether it processes input.
+    Running(Box<Task>, Preparations),
 }
 
 impl Slot {
@@ -16,24 +18,31 @@ impl Slot {
         match self {
             Self::Created => Phase::Created,
             Self::Restoring(_) => Phase::Restoring,
-            Self::Running(_) => Phase::Running,
+            Self::Running(..) => Phase::Running,
         }
     }
 
-    pub(super) fn is_running(&self) -> bool {
-        matches!(self, Self::Running(_))
+    pub(super) fn preparations(&self) -> Option<&Preparations> {
+        match self {
+            Self::Running(_, preparations) => Some(preparations),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_preparing(&self) -> bool {
+        self.preparations().is_some_and(|queue| !queue.is_empty())
     }
 
     pub(super) fn running(&self) -> Option<&Task> {
         match self {
-            Self::Running(task) => Some(task),
+            Self::Running(task, _) => Some(task),
             _ => None,
         }
     }
 
     pub(super) fn running_mut(&mut self) -> Option<&mut Task> {
         match self {
-            Self::Running(task) => Some(task),
+            Self::Running(task, _) => Some(task),
             _ => None,
         }
     }

@@ -4,14 +4,11 @@
 //! may span many commits, and the last commit changes the [`TableMarker`] in the offset metadata, which says where the
 //! table is restored from. If the task restarts earlier, it restores from the source topic and backfills again.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
+use super::{PreparationState, Step};
 use crate::{
-    cluster::{Consumer, ErrorClass, RecordBatch, StartOffset, TaskId, TopicPartition},
+    cluster::{Consumer, ErrorClass, RecordBatch, StartOffset, TopicPartition},
     error::{Error, ErrorKind, Result},
     restore::Replay,
     runtime::{io::scan::ScanBatch, restore::source_tables::SourceTable, stream::context::BATCH_RECORDS},
@@ -36,30 +33,29 @@ enum Stage {
     Done,
 }
 
-struct Backfill {
+pub(in crate::runtime::stream::tasks) struct ChangelogBackfill {
     replay: Replay,
     /// The committed offset of the source partition.
     processed: i64,
-    changelog: TopicPartition,
+    pub(super) changelog: TopicPartition,
     /// The end offset of the changelog before the backfill began.
     stale_end: i64,
     logger: Rc<TaskCollector>,
     /// The keys whose tombstones were already replayed from the source topic, with their original timestamps.
     deleted_keys: BTreeSet<Vec<u8>>,
     stage: Stage,
+    attempt: u32,
 }
 
-/// The pending backfills of a stream thread.
-#[derive(Default)]
-pub(super) struct Backfills {
-    pending: BTreeMap<TaskId, Vec<Backfill>>,
-    /// The number of attempts for each changelog partition.
-    attempts: BTreeMap<TopicPartition, u32>,
-}
-
-impl Backfills {
-    /// Schedules a backfill for each source table of a newly built task that needs one.
-    pub(super) fn begin(&mut self, task: &mut Task, tables: Vec<SourceTable>, logger: &Rc<TaskCollector>) {
+impl PreparationState {
+    /// Returns a backfill for each source table of a newly built task that needs one.
+    pub(in crate::runtime::stream::tasks) fn plan_changelogs(
+        &mut self,
+        task: &mut Task,
+        tables: Vec<SourceTable>,
+        logger: &Rc<TaskCollector>,
+    ) -> Vec<ChangelogBackfill> {
+        let mut backfills = Vec::new();
         for table in tables {
             task.set_table_marker(&table.replay.partition, table.marker);
             let Some((changelog, stale_end)) = table.backfill else {
@@ -70,8 +66,9 @@ impl Backfills {
                 topic = &*changelog.topic,
                 "backfilling the changelog of a source table"
             );
-            *self.attempts.entry(changelog.clone()).or_default() += 1;
-            self.pending.entry(task.id()).or_default().push(Backfill {
+            let attempt = self.attempts.entry(changelog.clone()).or_default();
+            *attempt += 1;
+            backfills.push(ChangelogBackfill {
                 replay: table.replay,
                 processed: table.processed,
                 changelog,
@@ -79,77 +76,52 @@ impl Backfills {
                 logger: logger.clone(),
                 deleted_keys: BTreeSet::new(),
                 stage: Stage::Begin,
+                attempt: *attempt,
             });
         }
-    }
-
-    pub(super) fn is_pending(&self, task: TaskId) -> bool {
-        self.pending.get(&task).is_some_and(|pending| !pending.is_empty())
-    }
-
-    /// Returns the stores that a task has restored from their source topics because they have no changelog yet.
-    pub(super) fn stores(&self, task: TaskId) -> Vec<Arc<str>> {
-        let pending = self.pending.get(&task).into_iter().flatten();
-        pending.map(|backfill| backfill.replay.store_name.clone()).collect()
-    }
-
-    pub(super) fn cancel(&mut self, task: TaskId, consumer: &mut dyn Consumer) {
-        for backfill in self.pending.remove(&task).into_iter().flatten() {
-            consumer.unassign(&backfill.changelog);
-        }
-    }
-
-    /// Writes one batch and returns whether there was progress, or `None` if the task has nothing to backfill and may
-    /// process input.
-    pub(super) fn step(
-        &mut self,
-        task: &mut Task,
-        consumer: &mut dyn Consumer,
-        commit_requested: &mut bool,
-    ) -> Result<Option<bool>> {
-        let Some(pending) = self.pending.get_mut(&task.id()) else {
-            return Ok(None);
-        };
-        let Some(backfill) = pending.last_mut() else {
-            return Ok(None);
-        };
-        if self
-            .attempts
-            .get(&backfill.changelog)
-            .is_some_and(|attempts| *attempts > MAX_ATTEMPTS)
-        {
-            let message = format!("the backfill of a source table's changelog was aborted {MAX_ATTEMPTS} times");
-            return Err(Error::new(ErrorKind::Production, message)
-                .task(task.name().clone())
-                .at(backfill.changelog.topic.clone(), backfill.changelog.partition)
-                .advised("the log names the cause; if a row is too large, raise max.message.bytes of the changelog and restart"));
-        }
-        let made_progress = backfill.step(task, consumer).map_err(|e| e.task(task.name().clone()))?;
-        if made_progress {
-            task.require_commit();
-        }
-        *commit_requested |= matches!(backfill.stage, Stage::AwaitCommit | Stage::Done);
-        if matches!(backfill.stage, Stage::Done) {
-            tracing::info!(
-                task = &**task.name(),
-                topic = &*backfill.changelog.topic,
-                "changelog backfilled"
-            );
-            task.set_table_marker(
-                &backfill.replay.partition,
-                TableMarker {
-                    in_source: false,
-                    switched: true,
-                },
-            );
-            pending.pop();
-        }
-        Ok(Some(made_progress))
+        backfills
     }
 }
 
-impl Backfill {
-    fn step(&mut self, task: &Task, consumer: &mut dyn Consumer) -> Result<bool> {
+impl ChangelogBackfill {
+    pub(super) fn store(&self) -> Arc<str> {
+        self.replay.store_name.clone()
+    }
+
+    pub(super) fn step(&mut self, task: &mut Task, consumer: &mut dyn Consumer) -> Result<Step> {
+        if self.attempt > MAX_ATTEMPTS {
+            let message = format!("the backfill of a source table's changelog was aborted {MAX_ATTEMPTS} times");
+            return Err(Error::new(ErrorKind::Production, message)
+                .at(self.changelog.topic.clone(), self.changelog.partition)
+                .advised("the log names the cause; if a row is too large, raise max.message.bytes of the changelog and restart"));
+        }
+        let made_progress = self.advance(task, consumer)?;
+        if made_progress {
+            task.require_commit();
+        }
+        Ok(match self.stage {
+            Stage::AwaitCommit => Step::Commit,
+            Stage::Done if made_progress => {
+                tracing::info!(
+                    task = &**task.name(),
+                    topic = &*self.changelog.topic,
+                    "changelog backfilled"
+                );
+                let marker = TableMarker {
+                    in_source: false,
+                    switched: true,
+                };
+                task.set_table_marker(&self.replay.partition, marker);
+                Step::Commit
+            }
+            Stage::Done => Step::Done,
+            _ if made_progress => Step::Again,
+            _ => Step::Wait,
+        })
+    }
+
+    /// Writes one batch, and returns whether there was progress.
+    fn advance(&mut self, task: &Task, consumer: &mut dyn Consumer) -> Result<bool> {
         let source = self.replay.partition.clone();
         match &mut self.stage {
             Stage::Begin => self.stage = Stage::AwaitCommit,
@@ -198,7 +170,7 @@ impl Backfill {
                     self.stage = Stage::Done;
                 }
             }
-            Stage::Done => {}
+            Stage::Done => return Ok(false),
         }
         Ok(true)
     }

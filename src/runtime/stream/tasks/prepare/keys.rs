@@ -1,24 +1,19 @@
 //! Converts the stored keys of a task after their encoding has changed, before it processes input or serves queries.
-//! [`KeyMigration`] rewrites the keys. If they now belong to other partitions, a [`Mover`] also sends the rows there.
+//! [`KeyMigration`] rewrites the keys. If they now belong to other partitions, `state_move.rs` sends the rows there.
 //!
 //! Rows are written with the task's own producer, so the writes are fenced and reach standby replicas. The flag
 //! `keys_checked` in the offset metadata says that all keys were checked. Later owners then check only a sample.
 
-use super::{TaskManager, slot::Slot};
+use super::{Preparation, Step, TaskManager};
 use crate::{
     clock::Now,
-    cluster::{TaskId, TopicPartition},
     dsl::engine::Subtopology,
     error::Result,
-    restore::{
-        MoveStep, Mover,
-        keys::{KeyMigration, keyed_stores},
-    },
+    restore::keys::{KeyMigration, keyed_stores},
     state::CommittedView,
     task::{MovePhase, Task},
 };
 
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Checks a sample of the keys, if an earlier owner has checked them all.
     Sample,
@@ -28,75 +23,55 @@ enum Stage {
     /// Checks all keys.
     Check,
     /// Rewrites the keys that have an old encoding.
-    Move,
-    /// Commits, then reopens the task, because processors may have read its stores in `init`.
-    Reopen,
-    /// The keys have the current encoding, and the `Mover` sends rows to other partitions.
-    Transfer,
-    /// Waits until the thread's downstream tasks are checked, so that no record is sent to a wrong partition.
-    Checked,
+    Rewrite,
 }
 
-/// A task that must not process input yet.
-pub(super) struct PendingKeyMigration {
+pub(super) struct KeyCheck {
     migration: KeyMigration,
     stage: Stage,
-    view: Option<CommittedView>,
-    /// The sub-topologies that read this task's output, and whose stores are partitioned by its keys.
-    downstream: Vec<u32>,
-    /// The task's mover, and the input partitions of all tasks that take part in the move.
-    mover: Option<(Mover, Vec<TopicPartition>)>,
     /// Whether a store has rows that a move copies to every partition. Only `keys_checked` shows that this was done, so
     /// the flag must be committed. Otherwise every start would request another move.
     has_shared_rows: bool,
-    /// Whether the task is processing the records that were repartitioned before the move was requested.
-    pub(super) is_draining: bool,
 }
 
-impl PendingKeyMigration {
-    /// Advances the key migration. Returns whether to call again immediately.
-    fn step(&mut self, task: &mut Task, commit: &mut bool, now: Now) -> Result<bool> {
-        let stage_after_check = if self.mover.is_some() {
-            Stage::Transfer
-        } else {
-            Stage::Checked
-        };
+impl KeyCheck {
+    pub(super) fn step(&mut self, task: &mut Task, now: Now) -> Result<Step> {
         self.stage = match self.stage {
             Stage::Sample if !task.keys_checked => Stage::Check,
-            Stage::Sample if self.migration.sample_is_current()? => stage_after_check,
+            Stage::Sample if self.migration.sample_is_current()? => return Ok(Step::Done),
             Stage::Sample => {
                 task.keys_checked = false;
                 task.require_commit();
                 Stage::Unmark
             }
-            Stage::Unmark | Stage::Reopen if task.is_dirty() => {
-                *commit = true;
-                return Ok(false);
-            }
+            Stage::Unmark if task.is_dirty() => return Ok(Step::Commit),
             Stage::Unmark | Stage::Check if !self.migration.check()? => Stage::Check,
             Stage::Unmark | Stage::Check if !self.migration.is_needed() => {
                 task.keys_checked = true;
                 if self.has_shared_rows {
                     task.require_commit();
                 }
-                stage_after_check
+                return Ok(Step::Done);
             }
-            Stage::Unmark | Stage::Check | Stage::Move => {
+            Stage::Unmark | Stage::Check | Stage::Rewrite => {
                 task.require_commit();
                 self.migration.migrate(now.wall_ms)?;
                 task.keys_checked = !self.migration.is_needed();
-                if task.keys_checked { Stage::Reopen } else { Stage::Move }
+                if task.keys_checked {
+                    // Processors may have read the stores in `init`.
+                    return Ok(Step::Reopen(None));
+                }
+                Stage::Rewrite
             }
-            Stage::Reopen | Stage::Transfer | Stage::Checked => return Ok(false),
         };
-        Ok(true)
+        Ok(Step::Again)
     }
 }
 
 impl TaskManager {
-    /// Starts checking the keys of a newly built task. If no check is needed, returns `view` for queries to use.
-    pub(super) fn check_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Option<CommittedView> {
-        let mover = self.mover_of(task);
+    /// Returns the preparations for the keys of a newly built task. If there are none, publishes `view` for queries.
+    pub(super) fn plan_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Vec<Preparation> {
+        let state_move = self.plan_move(task);
         let (topology, application_id, id) = (&self.cx.topology, &self.cx.config.application_id, task.id());
         let keyed_stores_of =
             |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
@@ -105,6 +80,7 @@ impl TaskManager {
         let sinks = task.graph().sinks();
         let (own, others): (Vec<_>, Vec<_>) = topology.subtopologies().iter().partition(|s| s.id == id.subtopology);
         let stores: Vec<_> = own.into_iter().flat_map(keyed_stores_of).collect();
+        // These sub-topologies read the task's output, and their stores are partitioned by its keys.
         let downstream: Vec<u32> = others
             .into_iter()
             .filter(|part| part.sources.iter().any(|source| sinks.contains(source)))
@@ -116,85 +92,34 @@ impl TaskManager {
             .map(|part| part.id)
             .collect();
         task.keys_checked &= !stores.is_empty();
-        if stores.is_empty() && downstream.is_empty() && mover.is_none() {
-            return view;
+        if stores.is_empty() && downstream.is_empty() && state_move.is_none() {
+            if let Some(view) = view {
+                self.cx.views.publish_active(id, self.link.member, view);
+            }
+            return Vec::new();
         }
-        let stage = match task.move_phase() {
+        let needs_check = match task.move_phase() {
             // In these phases, the task must not write to its own changelogs.
-            Some(MovePhase::Send | MovePhase::Sent) => Stage::Transfer,
-            None if stores.is_empty() => Stage::Checked,
-            _ => Stage::Sample,
+            Some(MovePhase::Send | MovePhase::Sent) => false,
+            Some(_) => true,
+            None => !stores.is_empty(),
         };
         let placement = |topic: &str| {
             let count = self.cx.views.partitions(&[topic.to_owned()]);
-            Some((id.partition, count.filter(|_| mover.is_none())?))
+            Some((id.partition, count.filter(|_| state_move.is_none())?))
         };
         let mut shared = stores.iter().filter(|keys| keys.is_shared);
         let has_shared_rows = shared.any(|keys| keys.repartition_topic().is_some());
-        let migration = KeyMigration::new(task.graph().state(), stores, placement);
-        self.key_migrations.insert(
-            id,
-            PendingKeyMigration {
-                migration,
-                stage,
-                view,
-                downstream,
-                mover,
-                has_shared_rows,
-                is_draining: false,
-            },
-        );
-        None
-    }
-
-    /// Advances each pending task by one step, and returns whether there is more to do immediately.
-    pub(super) fn migrate_keys(&mut self, now: Now) -> Result<bool> {
-        let (mut has_more_work, mut awaited) = (false, Vec::new());
-        for id in self.key_migrations.keys().copied().collect::<Vec<_>>() {
-            let task = self.slots.get_mut(&id).and_then(Slot::running_mut);
-            let (Some(task), Some(pending)) = (task, self.key_migrations.get_mut(&id)) else {
-                continue;
-            };
-            let stepped = pending.step(task, &mut self.commit_requested, now);
-            has_more_work |= stepped.map_err(|error| error.task(task.name().clone()))?;
-            if let (Stage::Transfer, Some((mover, inputs))) = (pending.stage, &mut pending.mover) {
-                let step = mover.step(task, self.peers.metadata(inputs).as_deref());
-                let step = step.map_err(|error| error.task(task.name().clone()))?;
-                pending.is_draining = step == MoveStep::Process;
-                match step {
-                    MoveStep::Process => {}
-                    MoveStep::Again => has_more_work = true,
-                    MoveStep::Commit => self.commit_requested = true,
-                    MoveStep::Wait => awaited.extend_from_slice(inputs),
-                    MoveStep::Reopen => pending.stage = Stage::Reopen,
-                }
-            }
-            if pending.stage == Stage::Reopen && !task.is_dirty() {
-                self.restart_task(id);
-                has_more_work = true;
-            } else if pending.stage == Stage::Checked {
-                if let Some(view) = pending.view.take() {
-                    self.cx.views.publish_active(id, self.link.member, view);
-                }
-                if !self.awaits_downstream(id) {
-                    self.key_migrations.remove(&id);
-                }
-            }
+        let check = KeyCheck {
+            migration: KeyMigration::new(task.graph().state(), stores, placement),
+            stage: Stage::Sample,
+            has_shared_rows,
+        };
+        let mut queue = Vec::from_iter(needs_check.then_some(Preparation::Keys(check)));
+        match state_move {
+            Some(state_move) => queue.push(state_move),
+            None => queue.extend([Preparation::Publish(view), Preparation::AwaitDownstream(downstream)]),
         }
-        Ok(self.watch_peers(awaited, now)? || has_more_work)
-    }
-
-    fn awaits_downstream(&self, id: TaskId) -> bool {
-        let downstream = self
-            .key_migrations
-            .get(&id)
-            .map_or(&[][..], |pending| &pending.downstream);
-        self.slots.iter().any(|(other, slot)| {
-            let is_unchecked = self
-                .key_migrations
-                .get(other)
-                .is_some_and(|pending| pending.stage != Stage::Checked);
-            downstream.contains(&other.subtopology) && (is_unchecked || !slot.is_running())
-        })
+        queue
     }
 }

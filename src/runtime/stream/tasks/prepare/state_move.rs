@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::TaskManager;
+use super::{OpenMode, Preparation, TaskManager};
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
@@ -40,20 +40,24 @@ impl PeerOffsets {
 impl TaskManager {
     /// Builds the operators of a task. From `MovePhase::Send` on, its stores can contain staged keys that no processor
     /// may read, so the processors are not initialized.
-    pub(super) fn build_graph(
+    pub(in crate::runtime::stream::tasks) fn build_graph(
         &self,
         id: TaskId,
         inputs: &[CommittedInput],
         environment: TaskEnvironment,
     ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
-        match MovePhase::of_inputs(inputs) >= Some(MovePhase::Send) {
-            true => self.cx.topology.build_dormant(id.subtopology, environment),
-            false => self.migrations.build_task(&self.cx.topology, id, environment),
+        let topology = &self.cx.topology;
+        match self.preparation.modes.get(&id) {
+            _ if MovePhase::of_inputs(inputs) >= Some(MovePhase::Send) => {
+                topology.build_dormant(id.subtopology, environment)
+            }
+            Some(OpenMode::Backfilling) => topology.build_backfilling_task(id.subtopology, environment),
+            _ => topology.build_task(id.subtopology, environment),
         }
     }
 
     /// Empties the stores that have no changelog. Their rows cannot be moved, and would be in the wrong partition.
-    pub(super) fn discard_unlogged(&self, id: TaskId, task: &mut OpenedTask) -> Result<()> {
+    pub(in crate::runtime::stream::tasks) fn discard_unlogged(&self, id: TaskId, task: &mut OpenedTask) -> Result<()> {
         let is_merging = MovePhase::of_inputs(&task.inputs) == Some(MovePhase::Merge);
         let stores = self
             .subtopology(id)
@@ -74,11 +78,11 @@ impl TaskManager {
         Ok(())
     }
 
-    /// Returns the mover of a task that was just built, and the input partitions of all tasks that it waits for.
-    pub(super) fn mover_of(&mut self, task: &Task) -> Option<(Mover, Vec<TopicPartition>)> {
+    /// Returns the move that a newly built task takes part in.
+    pub(super) fn plan_move(&mut self, task: &Task) -> Option<Preparation> {
         task.move_phase()?;
         // Discard the fetched offsets and the request in flight, because they may describe an earlier move.
-        if let Some((request, _)) = std::mem::take(&mut self.peers).request {
+        if let Some((request, _)) = std::mem::take(&mut self.preparation.peers).request {
             self.offsets.cancel(request);
         }
         let (part, application_id) = (self.subtopology(task.id())?, &self.cx.config.application_id);
@@ -96,29 +100,34 @@ impl TaskManager {
             let topic = topic.full_name(application_id);
             inputs.extend((0..count(&topic).unwrap_or(0)).map(|n| TopicPartition::new(topic.as_str(), n)));
         }
-        Some((Mover::new(stores.collect()), inputs))
+        Some(Preparation::Move {
+            mover: Mover::new(stores.collect()),
+            inputs,
+            is_draining: false,
+        })
     }
 
     /// Handles a response, or fetches the offsets of `awaited_partitions` again. Returns whether a response arrived.
     pub(super) fn watch_peers(&mut self, mut awaited_partitions: Vec<TopicPartition>, now: Now) -> Result<bool> {
-        if let Some((request, requested)) = self.peers.request.take() {
+        let peers = &mut self.preparation.peers;
+        if let Some((request, requested)) = peers.request.take() {
             match self.offsets.response(request) {
-                None => self.peers.request = Some((request, requested)),
+                None => peers.request = Some((request, requested)),
                 Some(Ok(GroupResponse::FetchOffsets(mut offsets))) => {
                     offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
-                    self.peers.last_response = (requested, offsets);
+                    peers.last_response = (requested, offsets);
                     return Ok(true);
                 }
                 Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
                 Some(_) => tracing::debug!("could not read the progress of other tasks; retrying"),
             }
-        } else if !awaited_partitions.is_empty() && now.elapsed >= self.peers.fetch_at {
+        } else if !awaited_partitions.is_empty() && now.elapsed >= peers.fetch_at {
             awaited_partitions.sort();
             awaited_partitions.dedup();
             let request = self
                 .offsets
                 .send(GroupRequest::fetch_offsets(awaited_partitions.clone()));
-            (self.peers.request, self.peers.fetch_at) = (Some((request, awaited_partitions)), now.elapsed + BACKOFF);
+            (peers.request, peers.fetch_at) = (Some((request, awaited_partitions)), now.elapsed + BACKOFF);
             self.offsets.collect_responses();
         }
         Ok(false)
