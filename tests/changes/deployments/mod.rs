@@ -3,6 +3,7 @@
 mod dry_run;
 mod guarantees;
 mod key_fields;
+mod key_fields_and_grace;
 mod manifest_topic;
 mod overlap;
 mod partitions;

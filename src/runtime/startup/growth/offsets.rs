@@ -8,10 +8,12 @@ use super::{
 };
 use crate::{
     cluster::{Isolation, OffsetToCommit, TopicPartition},
-    dsl::topology::changes,
     dsl::{
         engine::{Subtopology, TopicRef},
-        topology::growth::{Growth, Obstacle},
+        topology::{
+            changes,
+            growth::{Growth, Obstacle},
+        },
     },
     runtime::{REQUEST_TIMEOUT, io::retry::AttemptResult, restore::identity::TopicIds},
     task::{

@@ -12,11 +12,10 @@ use crate::{
         derivation::{derive, inputs},
     },
     config::TopologyChanges,
-    dsl::topology::changes,
     dsl::{
         engine::{Subtopology, TopicRef},
         fnv::hash64,
-        topology::{growth::Growth, manifest::compare},
+        topology::{changes, growth::Growth, manifest::compare},
     },
     error::{Error, ErrorKind},
     runtime::{

@@ -3,10 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::runtime::startup::{
-    facts::has_processed,
-    session::{Session, tails},
-};
 use crate::{
     cluster::{Cluster, Isolation, TopicInfo},
     config::StreamsConfig,
@@ -22,6 +18,10 @@ use crate::{
             writer::SourceRecord,
         },
         restore::history::{gap_error, history_covers_deleted},
+        startup::{
+            facts::has_processed,
+            session::{Session, tails},
+        },
     },
     task::partition_of,
 };

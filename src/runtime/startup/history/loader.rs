@@ -11,17 +11,19 @@ use super::{
     batches::{Batches, Position},
     checks::{self, KeySample},
 };
-use crate::runtime::startup::session::{Session, poll_to_completion};
 use crate::{
     clock::Now,
     cluster::{Cluster, Isolation, NoopWaker},
     config::StreamsConfig,
     dsl::{engine::Topology, topology::HistoryPlan},
     error::{Error, ErrorKind, Result},
-    runtime::io::{
-        positions::PositionReader,
-        retry::{AttemptResult, Failure},
-        writer::SourceWriter,
+    runtime::{
+        io::{
+            positions::PositionReader,
+            retry::{AttemptResult, Failure},
+            writer::SourceWriter,
+        },
+        startup::session::{Session, poll_to_completion},
     },
 };
 

@@ -12,15 +12,19 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use loader::Loader;
 
-use crate::runtime::io::retry::{AttemptResult, Failure};
-use crate::runtime::startup::{facts::UnloadedHistories, session::Session};
 use crate::{
     clock::Now,
     cluster::{Cluster, Isolation},
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
-    runtime::io::writer::SourceRecord,
+    runtime::{
+        io::{
+            retry::{AttemptResult, Failure},
+            writer::SourceRecord,
+        },
+        startup::{facts::UnloadedHistories, session::Session},
+    },
 };
 
 /// The records of a history, in load order. An item of `Ok(None)` means that the next record is not ready yet.

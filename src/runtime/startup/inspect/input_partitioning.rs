@@ -5,8 +5,7 @@
 
 use super::survey::{PlacementSurvey, routed_stores};
 use crate::{
-    dsl::engine::Subtopology,
-    dsl::topology::changes,
+    dsl::{engine::Subtopology, topology::changes},
     error::{Error, ErrorKind},
     runtime::{
         io::retry::AttemptResult,

@@ -12,10 +12,9 @@ use std::{
 
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::topology::changes,
     dsl::{
         engine::{Subtopology, TopicRef, Topology, murmur2},
-        topology::{KeyRoute, StoreKeys},
+        topology::{KeyRoute, StoreKeys, changes},
     },
     error::Result,
     restore::{Finding, PlacementScan, keys::keyed_stores},

@@ -5,9 +5,8 @@ use super::{CHANGES_DISABLED, Context, Plan, changed, format_list, risks};
 use crate::{
     cluster::{GroupDescription, derivation::all_inputs},
     config::TopologyChanges,
-    dsl::topology::changes,
     dsl::topology::{
-        HistoryPlan,
+        HistoryPlan, changes,
         manifest::{Change, Changelog, Manifest, Risk, Verdict, compare},
     },
     runtime::{

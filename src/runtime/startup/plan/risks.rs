@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use super::{Plan, partitioning, review::Review};
 use crate::{
     cluster::OffsetToCommit,
-    dsl::topology::changes,
     dsl::topology::{
-        HistoryPlan,
+        HistoryPlan, changes,
         manifest::{Risk, Store},
     },
     runtime::startup::facts::{Counted, Facts, Known, has_processed},
