@@ -108,6 +108,8 @@ pub(crate) fn skip_c_libraries(cargo: &mut Command, target: &str) {
     // With a library directory, RocksDB's build script only generates the bindings.
     cargo.env("ROCKSDB_LIB_DIR", rocksdb::library_dir().unwrap_or(".".as_ref()));
     cargo.env_remove("ROCKSDB_COMPILE");
+    // With the profile of the tests, this could replace the output of a build script that has compiled RocksDB.
+    cargo.arg("--config=profile.dev.package.librocksdb-sys.opt-level=0");
 }
 
 /// Returns a finding for each crate to which [`UNIFY`] gives other features than the whole workspace does.

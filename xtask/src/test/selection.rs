@@ -58,7 +58,9 @@ impl Selection {
             needs.extend([Need::Java, Need::Maven]);
         }
         prerequisites::ensure(&needs)?;
-        Progress::new("selection").run(&steps, keep_going, |step| self.run_step(step, &packages))
+        let mut selected = all.iter().filter(|package| packages.contains(&&*package.name));
+        let has_library = selected.any(|package| paths::root().join(&package.dir).join("src/lib.rs").exists());
+        Progress::new("selection").run(&steps, keep_going, |step| self.run_step(step, &packages, has_library))
     }
 
     fn packages<'a>(&self, all: &'a [Package]) -> Result<Vec<&'a str>> {
@@ -102,19 +104,19 @@ impl Selection {
         steps
     }
 
-    fn run_step(&self, step: Step, packages: &[&str]) -> Result {
+    fn run_step(&self, step: Step, packages: &[&str], has_library: bool) -> Result {
         let build = || Build::of(incremental(workspace::test_build("build", packages)).args(["--tests", "--bins"]));
         match step {
             Step::Format => super::format(),
             Step::Tidy => tidy::run(),
             Step::Conformance => super::conformance(&build()?),
             Step::Check => super::check_all_features(incremental),
-            _ => self.lint_and_test(build()?, packages),
+            _ => self.lint_and_test(build()?, packages, has_library),
         }
     }
 
     /// Runs the tests even if there are warnings, which are common in unfinished code.
-    fn lint_and_test(&self, mut build: Build, packages: &[&str]) -> Result {
+    fn lint_and_test(&self, mut build: Build, packages: &[&str], has_library: bool) -> Result {
         let mut filter: Vec<&str> = self.filter.iter().map(String::as_str).collect();
         if !filter.iter().any(|text| text.contains(EXTENDED)) {
             filter.extend(["--skip", EXTENDED]);
@@ -126,10 +128,7 @@ impl Selection {
                 packages.join(", ")
             ));
         }
-        let has_library = |package: &Package| {
-            packages.contains(&&*package.name) && paths::root().join(&package.dir).join("src/lib.rs").exists()
-        };
-        let runs_doc_tests = self.filter.is_empty() && workspace::packages()?.iter().any(has_library);
+        let runs_doc_tests = self.filter.is_empty() && has_library;
         let tests = build.run_with(&filter, || {
             let brokers = build
                 .broker_tests()
