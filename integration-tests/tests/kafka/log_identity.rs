@@ -68,9 +68,13 @@ fn input_is_neither_counted_twice_nor_skipped() {
 
     let app = env.start(&first);
     env.count(&app, "ann", 10, 10);
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+    warnings.with_writer(log.reopen().unwrap()).init();
     env.observer.delete_topic("in").unwrap();
-    // Long enough for the consumer to report the topic as missing.
-    std::thread::sleep(Duration::from_secs(12));
+    until("the consumer reports the topic as missing", || {
+        std::fs::read_to_string(&log).is_ok_and(|text| text.contains("in: a partition is unknown"))
+    });
     env.observer.create_topic("in", PARTITIONS).unwrap();
     env.count(&app, "ann", 25, 35);
     env.close(app);
