@@ -15,7 +15,7 @@ use crate::{
     clock::Clock,
     cluster::{Admin, Cluster},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::Spawn},
+    dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
     handle::{Running, StreamsHandle},
     queries::Queries,

@@ -16,11 +16,7 @@ use crate::{
         },
     },
     runtime::{REQUEST_TIMEOUT, io::retry::AttemptResult, restore::identity::TopicIds},
-    task::{
-        Lineage, LogId, LogPosition, Succession,
-        order::{is_marker, processed_below},
-        partition_of,
-    },
+    task::{Lineage, LogId, LogPosition, Succession, partition_of},
 };
 
 /// How many processed records per source partition are sampled to identify the producers' partitioner. This is needed

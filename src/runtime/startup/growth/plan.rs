@@ -1,14 +1,11 @@
 //! Plans a move to more partitions: compares the old application with this one, and decides which stores to copy.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{RESTART_ADVICE, StateMove, copy::Progress, poll_to_completion, rejection, rows::Store, store_rejection};
+use super::{RESTART_ADVICE, StateMove, copy::Progress, rejection, rows::Store, store_rejection};
 use crate::{
     cluster::{
-        Isolation, OffsetToCommit, TopicInfo, TopicPartition,
+        Isolation, OffsetToCommit, TopicInfo,
         derivation::{derive, inputs},
     },
     config::TopologyChanges,
@@ -19,7 +16,6 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        REQUEST_TIMEOUT,
         io::{
             manifests::{StoredManifest, create_topic},
             positions::create_positions_topic,

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    cluster::{Cluster, Isolation, TopicInfo},
-    config::StreamsConfig,
+    cluster::{Isolation, TopicInfo},
     dsl::engine::InternalTopic,
     error::{Error, ErrorKind, Result},
     runtime::{
@@ -13,8 +12,7 @@ use crate::{
         io::{
             manifests::create_topic,
             positions::create_positions_topic,
-            retry::{AttemptResult, Failure, retry_if_missing},
-            scan::Scan,
+            retry::{AttemptResult, Failure},
             writer::SourceRecord,
         },
         restore::history::{gap_error, history_covers_deleted},

@@ -8,12 +8,11 @@ mod batches;
 mod checks;
 mod loader;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use loader::Loader;
 
 use crate::{
-    clock::Now,
     cluster::{Cluster, Isolation},
     config::StreamsConfig,
     dsl::engine::Topology,

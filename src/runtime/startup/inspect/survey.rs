@@ -16,15 +16,11 @@ use crate::{
         engine::{Subtopology, TopicRef, Topology, murmur2},
         topology::{KeyRoute, StoreKeys, changes},
     },
-    error::Result,
     restore::{Finding, PlacementScan, keys::keyed_stores},
     runtime::{
         io::retry::AttemptResult,
         shared::topology::{external_names, internal_names},
-        startup::{
-            facts::KeySamples,
-            session::{Bounds, Offsets, Session, count_in, partitions_of, tails},
-        },
+        startup::session::{Bounds, Offsets, Session, count_in, partitions_of, tails},
     },
     task::{has_checked_keys, order::is_marker, partition_of},
 };

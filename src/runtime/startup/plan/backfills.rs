@@ -12,7 +12,7 @@ use std::{
 use super::{Context, Plan, review::Review};
 use crate::{
     dsl::{
-        engine::{ProcessError, Subtopology},
+        engine::Subtopology,
         topology::changes::{BackfillPlan, CommittedTask, predict_backfill},
     },
     runtime::{
