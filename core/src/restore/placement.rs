@@ -112,13 +112,18 @@ impl PlacementScan {
         self.last_flags.is_none() && self.findings().next().is_some()
     }
 
-    /// Returns whether the key of the last row has another encoding than the serde writes.
-    pub fn is_outdated(&self) -> bool {
-        self.last_flags.is_some_and(|(_, is_outdated)| is_outdated)
+    /// Returns whether the last readable key, if there is one, has another encoding than the serde writes.
+    pub fn is_outdated(&self) -> Option<bool> {
+        self.last_flags.map(|(_, is_outdated)| is_outdated)
+    }
+
+    /// Returns whether a row is misplaced, even one that only the previous version's retention keeps.
+    pub fn has_misplaced_rows(&self) -> bool {
+        self.rows.notes_with_expired().any(|f| *f == Finding::Misplaced)
     }
 
     /// Returns whether the last records of a changelog suggest that the key encoding has changed since they were written.
     pub fn suggests_change(&self) -> bool {
-        self.is_outdated() || self.findings().any(|f| f == Finding::Misplaced)
+        self.is_outdated() == Some(true) || self.findings().any(|f| f == Finding::Misplaced)
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     dsl::engine::{StoreDefinition, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     restore::{Changelog, Replay},
-    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient},
+    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::preparations::incomplete_source_error},
     state::{StoreIndex, TaskDatabase},
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
@@ -168,13 +168,7 @@ impl UpdaterParts {
         {
             return Ok(());
         }
-        let message = format!(
-            "the store {store_name} had a changelog and would now be restored from its source topic, whose records before offset \
-             {first} have been deleted"
-        );
-        Err(Error::new(ErrorKind::TopologyChanged, message)
-            .at(partition.topic.clone(), partition.partition)
-            .advised("leave reuse_table_source_topics off, or accept the loss of those rows with topology_changes(TopologyChanges::Always)"))
+        Err(incomplete_source_error(store_name, partition, first))
     }
 
     /// Wipes each store whose checkpoint refers to another topic than it is now restored from. This happens if the

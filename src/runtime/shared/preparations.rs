@@ -1,6 +1,7 @@
 //! The rules for the work that a task does before it takes input. Start-up and the tasks apply the same ones.
 
 use crate::{
+    cluster::TopicPartition,
     dsl::engine::ProcessError,
     error::{Error, ErrorKind},
 };
@@ -22,4 +23,16 @@ pub(in crate::runtime) fn move_with_backfill_error() -> Error {
 pub(in crate::runtime) fn retention_during_move_error() -> Error {
     let message = "rows are moving between partitions, and this version shortens a retention";
     Error::new(ErrorKind::TopologyChanged, message).advised("let the version that began the move finish it first")
+}
+
+/// A table loses its changelog, but retention has deleted the records of its source before the offset `first`.
+pub(in crate::runtime) fn incomplete_source_error(store: &str, source: &TopicPartition, first: i64) -> Error {
+    let message = format!(
+        "the store {store} had a changelog and would now be restored from its source topic, whose records before offset \
+         {first} have been deleted"
+    );
+    Error::new(ErrorKind::TopologyChanged, message)
+        .at(source.topic.clone(), source.partition)
+        .store(store)
+        .advised("leave reuse_table_source_topics off, or accept the loss of those rows with topology_changes(TopologyChanges::Always)")
 }

@@ -26,6 +26,7 @@ pub(super) enum Unknown {
     HasOffsets,
     Offsets,
     Bounds(Vec<String>),
+    CleanupPolicy(String),
     Count(Counted),
     Placement,
     KeySamples,
@@ -102,6 +103,8 @@ pub(super) struct Facts {
     pub(super) offsets: Option<Offsets>,
     /// The topics whose bounds were requested, and the bounds of those that exist. They are newer than `offsets`.
     pub(super) bounds: (BTreeSet<String>, Bounds),
+    /// Whether the `cleanup.policy` of a topic is just `compact`.
+    pub(super) only_compacts: BTreeMap<String, bool>,
     pub(super) counted: BTreeMap<Counted, usize>,
     pub(super) placement: Option<Placement>,
     pub(super) key_samples: Option<KeySamples>,

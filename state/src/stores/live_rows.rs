@@ -89,6 +89,11 @@ impl<T> LiveRows<T> {
         }
     }
 
+    /// Like `notes`, in any order, and with the rows that a longer retention would keep.
+    pub fn notes_with_expired(&self) -> impl Iterator<Item = &T> {
+        self.rows.values().filter_map(|row| row.note.as_ref())
+    }
+
     /// Returns the notes of the remaining rows, in the order of the changelog.
     pub fn notes(&self) -> impl Iterator<Item = &T> {
         let segments = Segments::of(&self.kind);

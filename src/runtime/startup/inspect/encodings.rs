@@ -10,7 +10,7 @@ use crate::{
         topology::changes::{store_keys, unconvertible_keys},
     },
     error::{Error, ErrorKind},
-    restore::{Finding, PlacementScan},
+    restore::PlacementScan,
     runtime::{
         io::retry::AttemptResult,
         startup::{
@@ -54,11 +54,12 @@ pub(super) async fn sample_keys(session: &mut Session<'_>, topology: &Topology) 
         samples
             .unreadable
             .extend(scans.iter().any(PlacementScan::is_unreadable).then(name));
-        for scan in scans.iter().filter(|scan| scan.is_outdated()) {
+        // A partition whose rows have all moved away still ends with an old key, so one current key is decisive.
+        if scans.iter().filter_map(PlacementScan::is_outdated).min() == Some(true) {
             samples.outdated.insert(name());
             samples
                 .misplaced
-                .extend(scan.findings().any(|f| f == Finding::Misplaced).then(name));
+                .extend(scans.iter().any(PlacementScan::has_misplaced_rows).then(name));
         }
     }
     Ok(samples)

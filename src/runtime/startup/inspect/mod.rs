@@ -108,6 +108,15 @@ impl<'a> Inspector<'a> {
                     .extend(session.bounds(topics, Isolation::ReadUncommitted)?);
                 facts.bounds.0.extend(topics.iter().cloned());
             }
+            Unknown::CleanupPolicy(topic) => {
+                let policy =
+                    session
+                        .admin
+                        .topic_setting(std::slice::from_ref(topic), "cleanup.policy", REQUEST_TIMEOUT)?;
+                facts
+                    .only_compacts
+                    .insert(topic.clone(), policy == [Some("compact".to_owned())]);
+            }
             Unknown::Count(what) => {
                 let count = count(session, self.topology, what).await?;
                 facts.counted.insert(what.clone(), count);

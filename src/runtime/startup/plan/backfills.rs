@@ -17,14 +17,17 @@ use crate::{
     },
     runtime::{
         restore::source_tables::is_restored,
-        shared::preparations::{backfill_error, move_with_backfill_error},
+        shared::{
+            preparations::{backfill_error, move_with_backfill_error},
+            topology::internal_names,
+        },
         startup::{
             facts::{Counted, Known, Placement},
-            session::Offsets,
+            session::{Offsets, partitions_of},
         },
     },
     state::StoreKind,
-    task::CommittedMetadata,
+    task::{CommittedMetadata, MovePhase},
 };
 
 pub(super) fn check(review: &Review<'_>, placement: &Placement, corrections: &Offsets, plan: &mut Plan) -> Known {
@@ -37,7 +40,10 @@ pub(super) fn check(review: &Review<'_>, placement: &Placement, corrections: &Of
     cx.facts
         .require_bounds(review.new.stores.values().filter_map(|store| store.changelog_topic()))?;
     for (index, subtopology) in cx.topology.subtopologies().iter().enumerate() {
-        let rows_move = placement.misplaced.iter().any(|rows| rows.subtopology == index);
+        let inputs = internal_names(&subtopology.sources, &cx.config.application_id);
+        let mut own = inputs.flat_map(|topic| offsets.range(partitions_of(&topic)));
+        let rows_move = own.any(|(_, offset)| MovePhase::of_offset(&offset.metadata).is_some())
+            || placement.misplaced.iter().any(|rows| rows.subtopology == index);
         let mut outcome = simulate(cx, subtopology, &offsets, false)?;
         if outcome.as_ref().is_some_and(|found| !found.obstacles.is_empty()) {
             // The obstacle may be a `suppress` buffer that is in fact empty.

@@ -4,7 +4,11 @@
 //! it precedes every record with the new partitioning. The request contains the end offsets of the repartition topics,
 //! which separate the old records from the new.
 
-use super::{Action, Context, Plan, changed, review::Review};
+use super::{
+    Action, Context, Plan, changed,
+    review::Review,
+    risks::{has_open_windows, offsets_of},
+};
 use crate::{
     config::TopologyChanges,
     dsl::topology::changes,
@@ -16,35 +20,49 @@ use crate::{
             session::Offsets,
         },
     },
+    task::MovePhase,
 };
 
+const MOVES: &str = "its rows move between partitions";
+
+/// Checks that the tasks can convert their keys along with the other changes.
 pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
-    let samples = review.cx.facts.key_samples.as_ref().ok_or(Unknown::KeySamples)?;
+    let facts = review.cx.facts;
+    let samples = facts.key_samples.as_ref().ok_or(Unknown::KeySamples)?;
     for store in &samples.outdated {
         plan.migrations
             .push((store.clone(), "its keys are converted to the new encoding"));
     }
-    // A move is requested in the offsets of the repartition topics, so those must exist.
-    for (name, store) in review
-        .new
-        .stores
-        .iter()
-        .filter(|(name, _)| samples.misplaced.contains(*name))
-    {
-        if let Some(topic) = store
+    for (name, store) in &review.new.stores {
+        let is_changed =
+            || review.old.stores.contains_key(name) && review.changes.iter().any(|change| change.name == *name);
+        let is_misplaced = samples.misplaced.contains(name);
+        let new_topic = store
             .task_inputs
             .iter()
-            .find(|topic| !review.cx.facts.counts.contains_key(*topic))
+            .find(|topic| !facts.counts.contains_key(*topic));
+        // A move is requested in the offsets of the repartition topics, so those must exist.
+        let obstacle = if let Some(topic) = new_topic.filter(|_| is_misplaced) {
+            format!("the topic {topic} is new")
+        } else if !is_changed() || !has_open_windows(facts, store)? {
+            continue;
+        } else if offsets_of(facts, &store.task_inputs)?
+            .any(|o| MovePhase::of_offset(&o.metadata) >= Some(MovePhase::Aligned))
         {
-            let error = changed(format!(
-                "the key encoding of store {name} has changed, so rows must move between partitions, and the topic {topic} is new"
-            ));
-            plan.rejections.push(
-                error
-                    .store(&**name)
-                    .advised("deploy the new key encoding alone, in a topology without ordering"),
-            );
-        }
+            "its settings change before that move is complete".to_owned()
+        } else if is_misplaced && !plan.migrations.contains(&(name.clone(), MOVES)) {
+            "its new retention has expired those rows before their results were emitted".to_owned()
+        } else {
+            continue;
+        };
+        let error = changed(format!(
+            "the key encoding of store {name} has changed, so rows must move between partitions, and {obstacle}"
+        ));
+        plan.rejections.push(
+            error
+                .store(&**name)
+                .advised("deploy the new key encoding alone first, without ordering"),
+        );
     }
     for store in samples.unreadable.iter().filter(|_| !review.accepts_all()) {
         if !plan.rejects(store) {
@@ -121,7 +139,7 @@ pub(super) fn request_move(cx: Context<'_>, placement: &Placement, corrections: 
             if rows.unrouted.contains(&name) {
                 plan.warnings.push(format!("store {name}: records move to other partitions, but the rows of this store stay, because its keys have another type"));
             } else if store.changelog.is_some() {
-                plan.migrations.push((name, "its rows move between partitions"));
+                plan.migrations.push((name, MOVES));
             } else if cx.is_dry_run {
                 plan.warnings.push(format!(
                     "store {name} has no changelog, so an instance with local rows of it rejects the move"

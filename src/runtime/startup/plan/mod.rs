@@ -92,11 +92,12 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         group::prepare(&review, group_changes, &mut plan)?;
         let corrections = returning::correct_offsets(&review, &mut plan)?;
         record::record_manifest(&review, &mut plan)?;
+        keys::request_move(cx, placement, &corrections, &mut plan)?;
         if cx.is_dry_run || plan.replaces_version() {
             partitioning::check_internal_topics(cx, &mut plan);
+            review.check_source_tables(&mut plan)?;
             keys::check_encodings(&review, &mut plan)?;
         }
-        keys::request_move(cx, placement, &corrections, &mut plan)?;
         backfills::check(&review, placement, &corrections, &mut plan)?;
     }
     keys::check_placement(cx, placement, &mut plan)?;

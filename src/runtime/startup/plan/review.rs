@@ -11,6 +11,7 @@ use crate::{
     },
     runtime::{
         io::manifests::StoredManifest,
+        shared::preparations::incomplete_source_error,
         startup::facts::{Known, Unknown, has_processed},
     },
     task::order::HistoryPhase,
@@ -142,6 +143,27 @@ impl<'a> Review<'a> {
             Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
             _ => rollback.iter().any(|back| back.name == change.name),
         })
+    }
+
+    /// Rejects a table that would be restored from a source topic with fewer rows than its changelog.
+    pub(super) fn check_source_tables(&self, plan: &mut Plan) -> Known {
+        let facts = self.cx.facts;
+        for store in self.cx.topology.all_stores().filter(|_| !self.accepts_all()) {
+            let changelog = self
+                .old
+                .stores
+                .get(&*store.spec.name)
+                .and_then(|old| old.changelog_topic());
+            if let Some(source) = store.source_changelog.as_deref().map(str::to_owned)
+                && facts.has_records(changelog)?
+                && let Some((partition, range)) = facts.bounds(&source)?.find(|(_, range)| range.start > 0)
+                && !facts.only_compacts.get(&source).ok_or(Unknown::CleanupPolicy(source))?
+            {
+                plan.rejections
+                    .push(incomplete_source_error(&store.spec.name, partition, range.start));
+            }
+        }
+        Ok(())
     }
 
     /// Rejects the removal of a topic's history during a warm start, which only the previous version can finish.

@@ -130,7 +130,10 @@ fn count(facts: &Facts, what: Counted, description: &str) -> Known<Option<String
 }
 
 /// Returns the offsets of `topics`, or all offsets if `topics` is empty.
-fn offsets_of<'a>(facts: &'a Facts, topics: &BTreeSet<String>) -> Known<impl Iterator<Item = &'a OffsetToCommit>> {
+pub(super) fn offsets_of<'a>(
+    facts: &'a Facts,
+    topics: &BTreeSet<String>,
+) -> Known<impl Iterator<Item = &'a OffsetToCommit>> {
     let all = facts.offsets()?.values();
     Ok(all.filter(|offset| topics.is_empty() || topics.contains(&*offset.partition.topic)))
 }
