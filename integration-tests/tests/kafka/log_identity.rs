@@ -68,12 +68,10 @@ fn input_is_neither_counted_twice_nor_skipped() {
 
     let app = env.start(&first);
     env.count(&app, "ann", 10, 10);
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
-    warnings.with_writer(log.reopen().unwrap()).init();
+    let has_logged = crate::support::capture_warnings();
     env.observer.delete_topic("in").unwrap();
     until("the consumer reports the topic as missing", || {
-        std::fs::read_to_string(&log).is_ok_and(|text| text.contains("in: a partition is unknown"))
+        has_logged("in: a partition is unknown")
     });
     env.observer.create_topic("in", PARTITIONS).unwrap();
     env.count(&app, "ann", 25, 35);

@@ -135,3 +135,16 @@ impl Waker for WakeCounter {
 pub(crate) fn waker() -> Arc<WakeCounter> {
     Arc::default()
 }
+
+/// Starts to capture the warnings of this process. Returns a function that searches them for a text.
+pub(crate) fn capture_warnings() -> impl Fn(&str) -> bool {
+    static LOG: std::sync::OnceLock<std::path::PathBuf> = std::sync::OnceLock::new();
+    let path = LOG.get_or_init(|| {
+        let path =
+            std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("warnings-{}.log", std::process::id()));
+        let warnings = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+        warnings.with_writer(std::fs::File::create(&path).unwrap()).init();
+        path
+    });
+    move |text| std::fs::read_to_string(path).unwrap().contains(text)
+}

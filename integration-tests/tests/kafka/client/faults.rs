@@ -93,22 +93,14 @@ fn slow_fetches(observer: Observer, proxy: &Proxy) {
 }
 
 fn failing_assignment(observer: Observer, proxy: &Proxy) {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::WARN)
-        .with_writer(log.reopen().unwrap())
-        .init();
+    let has_logged = crate::support::capture_warnings();
     let rule = proxy.arm(
         Rule::new(CREATE_TOPICS, Side::Request, Action::Cut)
             .client("leader")
             .times(u64::MAX),
     );
     let mut app = Counting::start("leader", GroupProtocol::Classic, observer, proxy);
-    until("the failed assignment is logged", || {
-        std::fs::read_to_string(log.path())
-            .unwrap()
-            .contains("cannot assign tasks")
-    });
+    until("the failed assignment is logged", || has_logged("cannot assign tasks"));
     drop(rule);
     app.round("after topics can be created");
 }
