@@ -157,7 +157,7 @@ impl<'a> Review<'a> {
             if let Some(source) = store.source_changelog.as_deref().map(str::to_owned)
                 && facts.has_records(changelog)?
                 && let Some((partition, range)) = facts.bounds(&source)?.find(|(_, range)| range.start > 0)
-                && !facts.only_compacts.get(&source).ok_or(Unknown::CleanupPolicy(source))?
+                && !*facts.only_compacts.get(&source).ok_or(Unknown::CleanupPolicy(source))?
             {
                 plan.rejections
                     .push(incomplete_source_error(&store.spec.name, partition, range.start));
