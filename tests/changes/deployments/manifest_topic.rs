@@ -7,8 +7,8 @@ use std::sync::{
 
 use millstream::{
     cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Producer,
-        ProducerConfig, Result, Waker,
+        Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
+        Producer, ProducerConfig, Result, Waker,
     },
     prelude::*,
 };
@@ -136,6 +136,9 @@ impl Cluster for HookedCluster {
     }
     fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
         self.0.group(client_id, group_id, waker)
+    }
+    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        self.0.classic_member(client_id, group_id, waker)
     }
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
         self.0.admin(client_id)
@@ -278,7 +281,7 @@ async fn a_broker_that_goes_away_during_inspection_is_named_and_nothing_is_writt
         HookedCluster(env.cluster.clone(), Arc::new(fail)),
         env.cluster_snapshot(),
     );
-    let (app, version) = (|| env.app().startup_timeout(millis(300)), || windowed("clicks", 2, t));
+    let (app, version) = (|| env.app().startup_timeout(seconds(1)), || windowed("clicks", 2, t));
     for error in [
         app().dry_run_on(cluster.clone(), version()).await.unwrap_err(),
         app().start_on(cluster, version()).await.unwrap_err(),

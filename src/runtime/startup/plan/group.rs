@@ -7,7 +7,7 @@
 //!
 //! Start-up also fails if there is state but no committed offset, because the input would be processed twice.
 
-use super::{Action, CHANGES_DISABLED, Context, Plan, changed, format_list, review::Review, risks::has_open_windows};
+use super::{Action, CHANGES_DISABLED, Context, Plan, changed, format_list, review::Review, risks::holds_results};
 use crate::{
     config::TopologyChanges,
     dsl::engine::{OffsetReset, TopicRef, Topology},
@@ -72,7 +72,7 @@ pub(super) fn prepare(review: &Review<'_>, changes: Option<Changes>, plan: &mut 
                 .stores
                 .values()
                 .find(|store| store.changelog_topic() == Some(&topic));
-            let holds_results = store.map_or(Ok(false), |store| has_open_windows(facts, store))?;
+            let holds_results = store.map_or(Ok(false), |store| holds_results(facts, store))?;
             plan.actions
                 .extend(settings.into_iter().map(|setting| Action::ConfigureTopic {
                     topic: topic.clone(),

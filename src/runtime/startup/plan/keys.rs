@@ -7,7 +7,7 @@
 use super::{
     Action, Context, Plan, changed,
     review::Review,
-    risks::{has_open_windows, offsets_of},
+    risks::{holds_results, offsets_of},
 };
 use crate::{
     config::TopologyChanges,
@@ -44,7 +44,7 @@ pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
         // A move is requested in the offsets of the repartition topics, so those must exist.
         let obstacle = if let Some(topic) = new_topic.filter(|_| is_misplaced) {
             format!("the topic {topic} is new")
-        } else if !is_changed() || !has_open_windows(facts, store)? {
+        } else if !is_changed() || !holds_results(facts, store)? {
             continue;
         } else if offsets_of(facts, &store.task_inputs)?
             .any(|o| MovePhase::of_offset(&o.metadata) >= Some(MovePhase::Aligned))

@@ -119,7 +119,12 @@ pub(super) fn input_offset_sum(facts: &Facts, store: &Store) -> Known<i64> {
     Ok(offsets_of(facts, &store.sources)?.fold(0, |sum, offset| sum.wrapping_add(offset.offset)))
 }
 
-pub(super) fn has_open_windows(facts: &Facts, store: &Store) -> Known<bool> {
+/// Returns whether the store has final results that a shorter retention could expire before they are emitted.
+pub(super) fn holds_results(facts: &Facts, store: &Store) -> Known<bool> {
+    Ok(store.emits_on_close() && has_open_windows(facts, store)?)
+}
+
+fn has_open_windows(facts: &Facts, store: &Store) -> Known<bool> {
     let mut pending = offsets_of(facts, &store.task_inputs)?.filter_map(|o| Pending::of_offset(&o.metadata));
     Ok(pending.any(|pending| pending.is_due || pending.open_stage != u32::MAX))
 }

@@ -171,6 +171,11 @@ impl Manifest {
 }
 
 impl Store {
+    /// Returns whether its operator may hold results until their windows close.
+    pub fn emits_on_close(&self) -> bool {
+        (self.settings.as_ref()).is_none_or(|own| own.get(Setting::Emit) == Some(ON_WINDOW_CLOSE))
+    }
+
     pub fn changelog_topic(&self) -> Option<&String> {
         self.changelog.as_ref().map(|changelog| &changelog.topic)
     }
