@@ -262,7 +262,15 @@ impl StreamsBuilder {
     /// # Ok::<(), BuildError>(())
     /// ```
     pub fn event_time(&self, event_time: EventTime) {
-        self.inner.borrow_mut().event_time = event_time;
+        let own = &mut self.inner.borrow_mut().event_time;
+        *own = if own.exact { event_time.for_exact() } else { event_time };
+    }
+
+    /// Creates a builder whose topology gives the result of the sequential program.
+    pub fn exact() -> Self {
+        let builder = Self::new();
+        builder.event_time(EventTime::default().for_exact());
+        builder
     }
 
     /// Wraps every operator, including DSL operators, for metrics, tracing or checks.

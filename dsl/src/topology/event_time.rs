@@ -11,6 +11,8 @@ pub struct EventTime {
     pub(super) slack: Duration,
     pub(super) max_delay: Option<Duration>,
     close_when_idle: Option<Duration>,
+    /// Whether the builder came from `StreamsBuilder::exact`.
+    pub(crate) exact: bool,
 }
 
 impl EventTime {
@@ -43,6 +45,21 @@ impl EventTime {
     pub fn close_when_idle(mut self, delay: Duration) -> Self {
         self.close_when_idle = Some(delay);
         self
+    }
+
+    /// Returns these settings for a topology of `StreamsBuilder::exact`, which is always ordered.
+    pub(crate) fn for_exact(self) -> Self {
+        Self {
+            ordered: true,
+            exact: true,
+            ..self
+        }
+    }
+
+    /// Returns whether the topology was built with `StreamsBuilder::exact`.
+    #[doc(hidden)]
+    pub fn is_exact(&self) -> bool {
+        self.exact
     }
 
     /// Returns the slack if repartition topics are ordered.
