@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    cluster::{Admin, ClusterError, Isolation, TopicId, TopicPartition},
+    cluster::{Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition},
     runtime::REQUEST_TIMEOUT,
 };
 
@@ -13,6 +13,8 @@ type Result<T> = std::result::Result<T, ClusterError>;
 /// have arrived. An end offset that was fetched earlier could miss the last transaction of a previous owner.
 #[derive(Default)]
 pub(in crate::runtime) struct Lookups {
+    /// The offsets of the backup group, once they have been requested.
+    pub(super) backup: Option<crate::Result<Vec<OffsetToCommit>>>,
     batch: Vec<i32>,
     counts: BTreeMap<Vec<String>, Vec<(String, i32)>>,
     ids: BTreeMap<Vec<String>, Vec<Option<TopicId>>>,

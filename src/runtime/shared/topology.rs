@@ -16,6 +16,11 @@ pub(crate) fn describe(topology: &Topology, config: &StreamsConfig) -> Arc<Topol
     })
 }
 
+/// Returns the ID of the group that keeps a copy of the committed offsets while the application's group is recreated.
+pub(in crate::runtime) fn backup_group(config: &StreamsConfig) -> String {
+    format!("{}-topology-change", config.application_id)
+}
+
 pub(crate) fn repartition_topics(topology: &Topology, application_id: &str) -> impl Iterator<Item = String> {
     internal_names(topology.subtopologies().iter().flat_map(|s| &s.sources), application_id)
 }

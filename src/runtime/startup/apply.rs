@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     history::WarmStart,
     plan::{Action, Plan},
-    session::{BATCH_OFFSETS, Offsets, Session, backup_group},
+    session::{BATCH_OFFSETS, Offsets, Session},
 };
 use crate::{
     cluster::{
@@ -22,6 +22,7 @@ use crate::{
             manifests::{ManifestWriter, UnrecordedManifest},
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure},
         },
+        shared::topology::backup_group,
     },
     task::MovePhase,
 };

@@ -18,6 +18,7 @@ use crate::{
             retry::{AttemptResult, BACKOFF, Failure, pending, retry_if_missing},
             scan::{Scan, ScanBatch},
         },
+        shared::topology::backup_group,
     },
     task::order::{is_marker, processed_below},
 };
@@ -33,11 +34,6 @@ pub(super) type Bounds = BTreeMap<TopicPartition, Range<i64>>;
 
 pub(crate) fn client_id(config: &StreamsConfig) -> String {
     format!("{}-start", config.application_id)
-}
-
-/// Returns the ID of the group that keeps a copy of the committed offsets while the application's group is recreated.
-pub(super) fn backup_group(config: &StreamsConfig) -> String {
-    format!("{}-topology-change", config.application_id)
 }
 
 /// Returns the range that selects the partitions of a topic in an ordered map.

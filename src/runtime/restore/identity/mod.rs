@@ -12,11 +12,13 @@ use super::{
     updater::{OpenRequest, UpdaterParts, restore_error},
 };
 use crate::{
-    cluster::{Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition},
+    cluster::{
+        Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
+    },
     dsl::engine::{Subtopology, TopicRef, Topology},
-    error::Result,
+    error::{Error, ErrorKind, Result},
     restore::Changelog,
-    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient},
+    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::topology::backup_group},
     state::TaskDatabase,
     task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
@@ -82,6 +84,30 @@ pub(in crate::runtime) struct TaskLogMetadata<'a> {
     ordered_ends: BTreeMap<TopicPartition, i64>,
 }
 
+/// Fails if an input's offset is only in the backup group. This instance has then joined just after another one deleted
+/// the streams group, which it must leave, so that the offsets can be restored.
+fn check_backup(parts: &UpdaterParts, inputs: &[CommittedInput], lookups: &mut Lookups) -> Result<()> {
+    let mut missing = inputs.iter().filter(|input| input.committed.is_none()).peekable();
+    if missing.peek().is_none() || parts.config.group.is_classic() {
+        return Ok(());
+    }
+    if lookups.backup.is_none()
+        && let Some(mut groups) = parts.cluster.group_admin(&parts.application_id)?
+    {
+        lookups.backup = Some(match groups.committed(&backup_group(&parts.config), REQUEST_TIMEOUT) {
+            Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),
+            offsets => offsets.map_err(retry_if_transient),
+        });
+    }
+    let backup = lookups.backup.clone().transpose()?.unwrap_or_default();
+    if missing.any(|input| backup.iter().any(|offset| offset.partition == input.partition)) {
+        let message = "this instance joined the group while a deployment was recreating it";
+        return Err(Error::new(ErrorKind::TopologyChanged, message)
+            .advised("start the intended version again, which restores the offsets"));
+    }
+    Ok(())
+}
+
 impl<'a> TaskLogMetadata<'a> {
     /// Fetches all metadata up front, so that no request can fail while the database is open.
     pub(in crate::runtime) fn take(
@@ -92,6 +118,7 @@ impl<'a> TaskLogMetadata<'a> {
         changelogs: &[Changelog],
         lookups: &mut Lookups,
     ) -> Result<Self> {
+        check_backup(parts, inputs, lookups)?;
         let admin = parts.admin.as_mut();
         let cluster = match parts.cluster_hash {
             Some(known) => known,

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Admin, Consumer, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
+    cluster::{Admin, Cluster, Consumer, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
     config::StreamsConfig,
     dsl::engine::{ExpiredResults, Subtopology, Topology, repeats},
     error::{Error, ErrorKind, Result},
@@ -128,6 +128,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) application_id: String,
     pub(crate) topology: Topology,
     pub(crate) config: Arc<StreamsConfig>,
+    pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) globals: Arc<Globals>,
     pub(crate) standby_offsets: StandbyOffsets,
     pub(crate) engine: StateEngine,
@@ -196,6 +197,7 @@ impl StateUpdater {
             application_id: id.clone(),
             topology: b.topology.clone(),
             config: b.config.clone(),
+            cluster: b.cluster.clone(),
             globals,
             standby_offsets: StandbyOffsets::new(b.cluster.clone(), client_id, id.clone(), waker.clone()),
             engine: b.engine.clone(),

@@ -68,6 +68,16 @@ impl Edit {
     }
 }
 
+/// Returns whether the results of a node are merged or joined with records that have not passed it.
+fn meets_other_input(plan: &Plan, node: usize) -> bool {
+    let mut downstream = vec![node];
+    plan.nodes.iter().enumerate().any(|(n, node)| {
+        let own = node.inputs.iter().filter(|input| downstream.contains(input)).count();
+        downstream.extend((own > 0).then_some(n));
+        own > 0 && own < node.inputs.len()
+    })
+}
+
 fn can_append(nodes: &[Node], plan: &Plan) -> bool {
     (plan.nodes.len()..)
         .zip(nodes)
@@ -168,6 +178,11 @@ impl Change {
         };
         self.edits.iter().enumerate().all(|(index, (edit, _))| match edit {
             Edit::Setting(..) => toggled(index).is_some_and(|other| agrees(&other)),
+            // The edit is accepted while its store is empty, but it still shifts the clocks downstream. With a second
+            // input, those close windows, which stay closed under the next version.
+            Edit::Meaning(n, Op::Window(_) | Op::Join(_)) if meets_other_input(plan, *n) => {
+                toggled(index).is_some_and(|other| agrees(&other))
+            }
             // Over time, a partition sees keys of both encodings. With one partition, it sees all keys.
             Edit::KeyField(_) if keys::changes_partitions(plan) => {
                 toggled(index).is_some_and(|other| agrees(&other) && agrees(&other.with_partitions(1)))
