@@ -40,9 +40,12 @@ use super::{
 use crate::{
     cluster::{Admin, Cluster, GroupClient, NoopWaker},
     config::StreamsConfig,
-    dsl::engine::{
-        Topology,
-        calls::{CallRuntime, Spawn},
+    dsl::{
+        engine::{
+            Topology,
+            calls::{CallRuntime, Spawn},
+        },
+        topology::changes::manifest_of,
     },
     error::{ErrorKind, Result},
     metrics::counters::Metrics,
@@ -147,11 +150,13 @@ impl Startup {
         is_accepted: fn(&T) -> bool,
     ) -> Result<T> {
         let (topology, config, connectors) = (&self.topology, session.config, &self.connectors);
+        let manifest = &manifest_of(topology, &config.application_id);
         loop {
             let mut inspector = Inspector::new(session, topology, &self.engine, &mut self.warm_start).await?;
             let plan = inspector.evaluate(session, |facts| {
                 planner(Context {
                     topology,
+                    manifest,
                     config,
                     connectors,
                     facts,

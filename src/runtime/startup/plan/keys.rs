@@ -4,6 +4,8 @@
 //! it precedes every record with the new partitioning. The request contains the end offsets of the repartition topics,
 //! which separate the old records from the new.
 
+use std::collections::BTreeSet;
+
 use super::{
     Action, Context, Plan, changed,
     review::Review,
@@ -78,7 +80,12 @@ pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
 }
 
 /// Rejects rows that cannot move or be converted, and a survey that could not be completed.
-pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut Plan) -> Known {
+pub(super) fn check_placement(
+    cx: Context<'_>,
+    placement: &Placement,
+    unconvertible: &BTreeSet<String>,
+    plan: &mut Plan,
+) {
     let (topology, id) = (&placement.topology, &cx.config.application_id);
     for rows in &placement.misplaced {
         for topic in &rows.changed {
@@ -94,7 +101,7 @@ pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut
             }
         }
     }
-    for store in cx.facts.unconvertible.as_ref().ok_or(Unknown::Unconvertible)? {
+    for store in unconvertible {
         let message = format!(
             "the key encoding of store {store} has changed, and its rows cannot be converted, so no record would find them"
         );
@@ -120,7 +127,6 @@ pub(super) fn check_placement(cx: Context<'_>, placement: &Placement, plan: &mut
                 .push(format!("{message}; each task checks its own before it takes input")),
         }
     }
-    Ok(())
 }
 
 pub(super) fn request_move(cx: Context<'_>, placement: &Placement, corrections: &Offsets, plan: &mut Plan) -> Known {

@@ -21,7 +21,7 @@ use super::facts::{Facts, Known, Unknown};
 use crate::{
     cluster::{TopologyDescription, derivation::declare_existing},
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::{engine::Topology, topology::manifest::Manifest},
     error::{Error, ErrorKind},
     runtime::{
         connect::ConnectorSetup,
@@ -36,6 +36,7 @@ const MAX_LISTED: usize = 8;
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) topology: &'a Topology,
+    pub(super) manifest: &'a Manifest,
     pub(super) config: &'a StreamsConfig,
     pub(super) connectors: &'a ConnectorSetup,
     pub(super) facts: &'a Facts,
@@ -85,6 +86,9 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         return Ok(plan);
     }
     let placement = cx.facts.placement.as_ref().ok_or(Unknown::Placement)?;
+    // Each unknown fact repeats the work before it, so ask for these before the expensive checks.
+    let unconvertible = cx.facts.unconvertible.as_ref().ok_or(Unknown::Unconvertible)?;
+    let histories = cx.facts.histories.as_ref().ok_or(Unknown::Histories)?;
     plan.topology = placement.topology.clone();
     if cx.facts.has_group_admin {
         let review = Review::new(cx)?;
@@ -100,10 +104,10 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         }
         backfills::check(&review, placement, &corrections, &mut plan)?;
     }
-    keys::check_placement(cx, placement, &mut plan)?;
+    keys::check_placement(cx, placement, unconvertible, &mut plan);
     plan.actions
         .push(Action::RequestOutputTopics(output_topics(cx.topology)));
-    for (topic, verdict) in cx.facts.histories.as_ref().ok_or(Unknown::Histories)? {
+    for (topic, verdict) in histories {
         plan.rejections.extend(verdict.clone().err());
         plan.actions.push(Action::LoadHistory(topic.clone()));
     }

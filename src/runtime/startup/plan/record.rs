@@ -31,7 +31,7 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
             return Ok(());
         }
     };
-    let (mut manifest, mut retired) = (new.clone(), old.retired.clone());
+    let (mut manifest, mut retired) = (cx.manifest.clone(), old.retired.clone());
     manifest.generation = old.generation.saturating_add(1);
     manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
     for (name, store) in old.stores.clone() {

@@ -6,7 +6,7 @@ use crate::{
     cluster::{GroupDescription, derivation::all_inputs},
     config::TopologyChanges,
     dsl::topology::{
-        HistoryPlan, changes,
+        HistoryPlan,
         manifest::{Change, Changelog, Manifest, Risk, Verdict, compare},
     },
     runtime::{
@@ -25,7 +25,7 @@ pub(super) struct Review<'a> {
     pub(super) stored: &'a StoredManifest,
     /// The stored manifest, plus the internal topics that the streams group lists.
     pub(super) old: Manifest,
-    pub(super) new: Manifest,
+    pub(super) new: &'a Manifest,
     pub(super) changes: Vec<Change>,
 }
 
@@ -35,15 +35,12 @@ impl<'a> Review<'a> {
             cx.facts.manifest.as_ref().ok_or(Unknown::Manifest)?,
             &cx.config.application_id,
         );
-        let (mut old, new) = (
-            stored.get().cloned().unwrap_or_default(),
-            changes::manifest_of(cx.topology, id),
-        );
+        let (mut old, new) = (stored.get().cloned().unwrap_or_default(), cx.manifest);
         complete_from_group(&mut old, cx.facts.group.as_ref(), id);
         Ok(Self {
             cx,
             stored,
-            changes: compare(&old, &new),
+            changes: compare(&old, new),
             old,
             new,
         })
@@ -128,7 +125,7 @@ impl<'a> Review<'a> {
         if self.accepts_all() || !self.has_manifest() {
             return None;
         }
-        let mut rollback = compare(&self.new, &self.old);
+        let mut rollback = compare(self.new, &self.old);
         rollback.retain(|change| {
             matches!(
                 change.verdict,
