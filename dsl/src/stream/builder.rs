@@ -6,7 +6,7 @@ use crate::{
     processor::{Processor, process_node},
     serde::{DefaultSerde, Serde},
     store::Store,
-    topology::{BuildError, Builder, BuilderRef, EventTime, GraphNode, Topology, TopologyConfig, TopologyWriter},
+    topology::{BuildError, Builder, BuilderRef, EventTime, GraphNode, Risk, Topology, TopologyConfig, TopologyWriter},
 };
 
 use super::{Consumed, KStream, source_factory};
@@ -271,6 +271,11 @@ impl StreamsBuilder {
         let builder = Self::new();
         builder.event_time(EventTime::default().for_exact());
         builder
+    }
+
+    /// Accepts a risk for the whole topology, so that it causes neither an error nor a warning.
+    pub fn accept(&self, risk: Risk) {
+        self.inner.borrow_mut().accepted.push(risk);
     }
 
     /// Wraps every operator, including DSL operators, for metrics, tracing or checks.
