@@ -36,6 +36,7 @@ pub struct TaskContext {
     pub(crate) restore_time_limit: Cell<Option<i64>>,
     /// In a warm start, output before this time is skipped. `None` once the task has passed the time. See `history.rs`.
     pub(super) output_cut_over: Cell<Option<i64>>,
+    pub(crate) exact_rules: super::exact::ExactRules,
     pub(crate) effects: Effects,
     /// Used by request and reply (`topology/requests.rs`). True if the current request has been replied to, or has
     /// reached a node that can lead to a reply later. If it stays false, an operator has dropped the request.
@@ -82,6 +83,7 @@ impl TaskContext {
             warnings: super::warnings::Warnings::default(),
             restore_time_limit: Cell::new(None),
             output_cut_over: Cell::new(None),
+            exact_rules: Default::default(),
             effects: Effects::default(),
             request_continues: Cell::new(false),
             poll: super::poll::PollState::default(),

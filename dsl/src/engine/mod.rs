@@ -16,6 +16,7 @@ mod encoded;
 mod environment;
 mod error;
 mod error_routing;
+pub(crate) mod exact;
 pub(crate) mod factory;
 pub(crate) mod graph;
 mod handlers;

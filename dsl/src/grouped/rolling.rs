@@ -50,6 +50,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             builder.invalid_argument(&name, problem);
         }
         let key = builder.resolve_serde(&name, key.as_ref(), parent.key_serde.as_ref());
+        builder.check_not_always_null(&name, Some(&key));
         let (store, factory) = features.into_operator(key, Box::new(output));
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, factory.clone());

@@ -23,7 +23,7 @@ use crate::{
 use super::{
     aggregation::{Aggregation, skip_count_index},
     operator_node::{StoreAndFactory, operator_node},
-    window_kind::{WindowKind, WindowedTable},
+    window_kind::{TimeWindowKind, WindowKind, WindowedTable},
 };
 
 /// A stream grouped by its key. Kafka Streams: `KGroupedStream`.
@@ -478,6 +478,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         };
         let view = StoredView::new(&plan);
         let (null_check, send_old) = (self.null_check(), view.send_old.clone());
+        self.builder()
+            .borrow_mut()
+            .check_not_always_null(&name, null_check.as_ref());
         let make = move || stream_aggregate(fold.clone(), null_check.clone(), plan.clone(), send_old.get());
         let (parent, node) = self.add_node(&name, (store, Box::new(make)), None);
         view.into_table(&self.stream.builder, (node, name), parent.sources, materialized.name)
@@ -492,6 +495,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         materialized: &Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
         let key = self.key_serde();
+        let drops_nulls = matches!(window_kind.0, WindowKind::Time(TimeWindowKind::Sliding(_)));
         let (table, name) = {
             let mut builder = self.stream.builder.borrow_mut();
             let inherited = (key.as_ref(), value.as_ref());
@@ -502,6 +506,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             )
         };
         let null_check = self.null_check();
+        self.builder()
+            .borrow_mut()
+            .check_not_always_null(&name, null_check.as_ref().filter(|_| drops_nulls));
         let store_and_factory = table.operator(move |window_kind, plan, emission| {
             window_kind.operator(null_check.clone(), fold.clone(), plan, emission)
         });

@@ -135,6 +135,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let mut builder = self.builder.borrow_mut();
         let key = builder.resolve_serde(&name, grouped.key.as_ref(), None);
         let value = builder.resolve_serde(&name, grouped.value.as_ref(), None);
+        builder.check_not_always_null(&name, Some(&key));
+        builder.check_not_always_null(&name, Some(&value));
         let serdes = (key.clone(), value.clone());
         let versioned = self.view.is_versioned();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {

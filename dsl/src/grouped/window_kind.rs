@@ -104,6 +104,13 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
             format!("windows of {size_ms} ms with a grace of {grace_ms} ms are longer than the timestamp range")
         })
     }
+    fn states_grace(&self) -> bool {
+        match self {
+            Self::Time(TimeWindowKind::Aligned(windows)) => windows.states_grace(),
+            Self::Time(TimeWindowKind::Sliding(windows)) => windows.states_grace.0,
+            Self::Session(windows, _) => windows.states_grace.0,
+        }
+    }
     /// How long after the end of its window a result may change.
     fn grace_ms(&self) -> i64 {
         match self {
@@ -153,6 +160,9 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         let emit = if on_close { ON_WINDOW_CLOSE } else { "on update" };
         let windows = (window_kind.extent(), window_kind.settings().with(Setting::Emit, emit));
         let planned = materialized.plan_windowed(builder, &store, inherited, windows, on_close);
+        builder.check_grace_is_stated(&store, window_kind.states_grace());
+        builder.check_not_always_null(&store, Some(&planned.plan.key));
+        builder.check_not_always_null(&store, Some(&planned.plan.value));
         if let Some(problem) = window_kind.problem(strategy) {
             builder.invalid_argument(&store, problem);
         }

@@ -299,6 +299,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let name = self.next_name(named, "KSTREAM-LEFTJOIN-");
         let mut builder = self.builder.borrow_mut();
         let value = self.value_serde.clone().or_else(|| builder.default_serde::<V>());
+        builder.check_not_always_null(&name, value.as_ref());
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
         let (store, is_versioned) = (table.store.clone(), table.is_versioned);
         if is_versioned && !is_left_join {

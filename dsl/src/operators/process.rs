@@ -6,7 +6,7 @@ use crate::{
     processor::{Processor, process_node},
     store::{Store, timers::timer_store},
     stream::{Derived, KStream, Named},
-    topology::{Builder, GraphNode, StoreBuilder, TopologyWriter, node::Role},
+    topology::{Builder, GraphNode, Hazard, StoreBuilder, TopologyWriter, node::Role},
     window::whole_millis,
 };
 
@@ -350,11 +350,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let is_rekeyed = self.repartition_required;
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             if is_rekeyed && !stores.is_empty() {
-                writer.warnings.push(format!(
+                let text = format!(
                     "{name} uses the store {} after an operator that may change the key, so records with the same key can \
                      reach different tasks; call repartition() before it, or keep the key with map_values or process_values",
                     stores.join(", ")
-                ));
+                );
+                writer.hazards.push(Hazard::new(name, text));
             }
             writer.add_processor(name, parents, factory.clone());
             writer.set_role(name, role);

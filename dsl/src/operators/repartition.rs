@@ -206,6 +206,7 @@ fn repartition<K: 'static, V: 'static>(
     let source = names.source.clone();
     let key = builder.resolve_serde(&source, options.key.as_ref(), stream.key_serde.as_ref());
     let value = builder.resolve_serde(&source, options.value.as_ref(), stream.value_serde.as_ref());
+    builder.check_not_always_null(&source, Some(&key));
     let topic = InternalTopic::repartition(&names.topic, options.partitions);
     let role = MergeableTopic {
         topic: names.topic.clone(),

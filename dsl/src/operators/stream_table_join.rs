@@ -224,6 +224,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .or_else(|| table.key_serde.clone());
         let value = joined.value.clone().or_else(|| stream.value_serde.clone());
         let value = value.or_else(|| builder.default_serde::<V>());
+        builder.check_not_always_null(&name, value.as_ref());
         // With a grace period, records are buffered in a store, so both serdes are required.
         let buffer = joined.grace_ms.map(|grace_ms| {
             if !table.view.is_versioned() {

@@ -30,7 +30,7 @@ use crate::{
         view::TableView,
     },
     topology::{
-        Builder, EventTime, GraphNode, StoreBuilder, TopologyWriter,
+        Builder, EventTime, GraphNode, Hazard, Risk, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
         manifest::{Kind, ON_WINDOW_CLOSE, Setting, Settings},
     },
@@ -346,6 +346,13 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             key,
             value,
         });
+        if suppressed.bounds.when_full == WhenFull::Emit {
+            let text =
+                "which updates a full buffer emits early depends on the partitions; add `.shut_down_when_full()`";
+            builder
+                .hazards
+                .push(Hazard::if_exact(&name, text).unless_accepted(Risk::IntermediateResults));
+        }
         // Lookups must see a key's value from before its buffered updates. That is the old value of the first update.
         self.view.enable_old_values(true);
         let rule = Arc::new(SuppressRule {
@@ -386,12 +393,13 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     }
 }
 
-fn warn_of_retractions(writer: &mut TopologyWriter, name: &str, needs_old_values: bool) {
+fn warn_of_retractions(writer: &mut TopologyWriter, name: &Arc<str>, needs_old_values: bool) {
     if needs_old_values && writer.event_time == EventTime::default() {
-        writer.warnings.push(format!(
+        let text = format!(
             "as in Kafka Streams, {name} forwards the old value of the last suppressed update, so an aggregation or join \
              downstream retracts a value that it never received; add `builder.event_time(EventTime::ordered());`"
-        ));
+        );
+        writer.hazards.push(Hazard::new(name, text));
     }
 }
 

@@ -368,6 +368,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     ) -> PlannedStore<RowsPlan<K, V>> {
         let key = builder.resolve_serde(store, self.key.as_ref(), inherited_key);
         let value = builder.resolve_serde(store, self.value.as_ref(), inherited_value);
+        builder.check_not_always_null(store, Some(&key));
+        builder.check_not_always_null(store, Some(&value));
         self.check_ttl_name(builder, store);
         if self.is_versioned() && self.name.is_none() {
             builder.invalid_argument(store, "a versioned table needs a name");

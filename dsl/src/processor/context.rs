@@ -4,9 +4,11 @@ use std::{rc::Rc, time::Duration};
 use crate::{
     engine::{
         BoxError, Cancellable, ProcessError, ProcessErrorKind, PunctuationType, Record, TaskContext,
+        exact::refusal,
         receiver::{deliver, forward_to_all},
     },
     store::Handle,
+    topology::{CallSite, Risk},
     window::whole_millis,
 };
 
@@ -349,11 +351,21 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// assert_eq!(runner.read::<String, i64>("out"), [("beat".to_owned(), 1_000), ("beat".to_owned(), 2_000)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[track_caller]
     pub fn schedule(&self, interval: Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
         let interval_ms = whole_millis(interval);
         if interval_ms < 1 {
             let message = "the punctuation interval must be at least a millisecond";
             return Err(self.node.error(ProcessErrorKind::InvalidArgument, message));
+        }
+        let (is_refused, risk) = match kind {
+            PunctuationType::StreamTime => (self.cx.exact_rules.refuses_punctuations, Risk::Punctuation),
+            PunctuationType::WallClock => (self.cx.exact_rules.refuses_wall_clock, Risk::WallClock),
+        };
+        if is_refused {
+            let text = "punctuations depend on partitions, speed and restarts; use `set_timer` with `At::StreamTime`";
+            let message = CallSite::caller().append_location(risk.offer(text));
+            return Err(ForwardError::new(refusal(&self.node.name, message)));
         }
         let id = self.node.next_schedule.get();
         self.node.next_schedule.set(id + 1);

@@ -9,12 +9,16 @@ use millstream_state::{Headers, KeyValueStore};
 
 use super::{At, FixedKeyContext, FixedKeyRecord, ForwardError, ProcessorContext};
 use crate::{
-    engine::{NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, TaskContext, deadlines::Expiry},
+    engine::{
+        NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, TaskContext, deadlines::Expiry,
+        exact::refusal,
+    },
     serde::{SharedSerde, write_key},
     store::{
         StoreFailure,
         timers::{append_name, split},
     },
+    topology::Risk,
 };
 
 /// The timer that is passed to `on_timer`. It has already been removed from the timer store, and can be set again.
@@ -62,6 +66,7 @@ pub(crate) struct Timers<K> {
     row_key: RefCell<Vec<u8>>,
     /// The due time of the timer whose `on_timer` call is running, if any.
     firing: Cell<Option<At>>,
+    refuses_wall_clock: bool,
 }
 
 fn invalid_argument(node: &Arc<str>, message: impl Into<String>) -> Box<ProcessError> {
@@ -103,6 +108,7 @@ impl<K: 'static> Timers<K> {
             rows: expiry.rows.clone(),
             row_key: RefCell::default(),
             firing: Cell::new(None),
+            refuses_wall_clock: scope.context().exact_rules.refuses_wall_clock,
         })))
     }
 
@@ -120,6 +126,10 @@ impl<K: 'static> Timers<K> {
             }
             (Some(At::StreamTime(ms)), Some(At::StreamTime(now))) if ms <= now => {
                 format!("the timer of {now} sets a timer to {ms}, which could fire endlessly: set a later time")
+            }
+            (Some(At::WallClock(_)), _) if self.refuses_wall_clock => {
+                let text = "a timer follows the wall clock, so results differ on a backlog; set it by event time";
+                return Err(refusal(&self.node, Risk::WallClock.offer(text)));
             }
             _ => return Ok(()),
         };

@@ -100,6 +100,7 @@ impl TransformContext<'_> {
     /// assert_eq!(out, [1, 1, 2, 1], "the punctuation of a record's time follows the record");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[track_caller]
     pub fn schedule(&self, interval: std::time::Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
         self.inner.schedule(interval, kind)
     }

@@ -6,7 +6,9 @@ use crate::{
     processor::{Processor, process_node},
     serde::{DefaultSerde, Serde},
     store::Store,
-    topology::{BuildError, Builder, BuilderRef, EventTime, GraphNode, Risk, Topology, TopologyConfig, TopologyWriter},
+    topology::{
+        BuildError, Builder, BuilderRef, CallSite, EventTime, GraphNode, Risk, Topology, TopologyConfig, TopologyWriter,
+    },
 };
 
 use super::{Consumed, KStream, source_factory};
@@ -29,7 +31,8 @@ pub struct StreamsBuilder {
 }
 
 impl StreamsBuilder {
-    /// Starts an empty topology.
+    /// Starts an empty topology that is compatible with Kafka Streams: it has the same names, formats and defaults.
+    /// Some of those defaults can give wrong results, so prefer [`exact`](Self::exact) for a new application.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -251,6 +254,7 @@ impl StreamsBuilder {
     }
 
     /// Sets how the whole topology treats event time. It may be called at any time before [`build`](Self::build).
+    /// An [`exact`](Self::exact) topology is ordered with any of these settings.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -261,19 +265,69 @@ impl StreamsBuilder {
     /// assert!(builder.build()?.describe().contains("ordered-sales-repartition"));
     /// # Ok::<(), BuildError>(())
     /// ```
+    #[track_caller]
     pub fn event_time(&self, event_time: EventTime) {
-        let own = &mut self.inner.borrow_mut().event_time;
-        *own = if own.exact { event_time.for_exact() } else { event_time };
+        let mut inner = self.inner.borrow_mut();
+        inner.event_time = if inner.event_time.exact {
+            event_time.for_exact()
+        } else {
+            event_time
+        };
+        inner.event_time_site = CallSite::caller();
     }
 
-    /// Creates a builder whose topology gives the result of the sequential program.
+    /// Starts an empty topology that is right by default. If it builds and starts, then for deterministic functions and
+    /// input within [`max_delay`](EventTime::max_delay) its output is that of the sequential program. Every exception
+    /// is counted and reported.
+    ///
+    /// It implies exactly-once, committed input, [strict order](EventTime::ordered), a
+    /// [`max_ahead`](Consumed::max_ahead) of one minute, and a repartition between a key change and `to` or a processor
+    /// with a store. Windows must state their grace period. [`build`](Self::build) refuses whatever else can give a wrong
+    /// result, and names the fix or the [`Risk`] to [`accept`](Self::accept).
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
+    /// let _ = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(10))).count();
+    /// assert!(builder.build().is_ok());
+    /// let _ = clicks.windowed_by(TimeWindows::of(hours(1))).count();
+    /// assert!(builder.build().unwrap_err().to_string().contains(".grace("));
+    /// ```
     pub fn exact() -> Self {
-        let builder = Self::new();
+        Self::exact_with_config(TopologyConfig::default())
+    }
+
+    /// Like [`exact`](Self::exact), with the settings of [`with_config`](Self::with_config).
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let config = TopologyConfig { require_explicit_names: true, ..TopologyConfig::default() };
+    /// let builder = StreamsBuilder::exact_with_config(config);
+    /// let _ = builder.stream::<String, i64>("in").group_by_key().count();
+    /// assert!(builder.build().is_err());
+    /// ```
+    pub fn exact_with_config(config: TopologyConfig) -> Self {
+        let builder = Self::with_config(config);
         builder.event_time(EventTime::default().for_exact());
         builder
     }
 
     /// Accepts a risk for the whole topology, so that it causes neither an error nor a warning.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// use millstream::dsl::topology::Risk;
+    /// let builder = StreamsBuilder::exact();
+    /// builder.event_time(EventTime::ordered().slack(seconds(5)));
+    /// builder.stream::<String, i64>("in").to("out");
+    /// assert!(builder.build().is_err());
+    /// builder.accept(Risk::Slack);
+    /// assert!(builder.build().is_ok());
+    /// ```
     pub fn accept(&self, risk: Risk) {
         self.inner.borrow_mut().accepted.push(risk);
     }

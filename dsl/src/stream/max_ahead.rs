@@ -9,7 +9,7 @@ use crate::{
         NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper,
         TaskContext, WrappedSource, warnings::unit_hint,
     },
-    topology::Builder,
+    topology::{Builder, Hazard, Risk},
     window::whole_millis,
 };
 
@@ -57,10 +57,17 @@ impl<K, V> Consumed<K, V> {
         )
     }
 
-    /// Rejects a limit on a global store. Instances read its topic at different times, so they would reject different
-    /// records.
+    /// Checks the options that concern event time.
     #[track_caller]
-    pub(crate) fn check_global_limit(&self, name: &Arc<str>, builder: &mut Builder) {
+    pub(crate) fn check_timestamps(&self, name: &Arc<str>, builder: &mut Builder) {
+        if matches!(self.extractor, super::TimestampExtractor::WallClock) {
+            let text =
+                "its timestamps come from the wall clock, so results differ on a backlog; remove `.timestamps(..)`";
+            builder
+                .hazards
+                .push(Hazard::if_exact(name, text).unless_accepted(Risk::WallClock));
+        }
+        // Instances read the topic of a global store at different times, so they would reject different records.
         if self.is_global && self.max_ahead.is_some() {
             builder.violation(
                 name,

@@ -250,7 +250,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Returns the given serdes or the defaults of the types. Also checks the options and records them in the builder.
     #[track_caller]
     pub(crate) fn serdes(&self, name: &Arc<str>, builder: &mut Builder) -> (SharedSerde<K>, SharedSerde<V>) {
-        self.check_global_limit(name, builder);
+        self.check_timestamps(name, builder);
         if let Some(register_default_serdes) = self.register_default_serdes {
             register_default_serdes(builder);
         }

@@ -11,6 +11,9 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
         config: builder.config.clone(),
         event_time: builder.event_time,
+        hazards: builder.hazards.clone(),
+        accepted: builder.accepted.clone(),
+        sites: [("event_time".into(), builder.event_time_site)].into(),
         history: builder.history.clone(),
         wrapper: builder.wrapper.clone(),
         source_aliases: builder.source_aliases.clone(),

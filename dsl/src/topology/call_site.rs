@@ -6,7 +6,7 @@ use std::{panic::Location, path::Path, sync::Arc};
 use super::{Violation, ViolationKind};
 
 /// A source location outside this crate, if one is known.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CallSite(Option<&'static Location<'static>>);
 
 impl CallSite {
@@ -30,7 +30,7 @@ impl CallSite {
         }
     }
 
-    pub(super) fn append_location(self, text: String) -> String {
+    pub(crate) fn append_location(self, text: String) -> String {
         match self.0 {
             Some(location) => format!("{text} (at {location})"),
             None => text,

@@ -2,13 +2,13 @@
 use std::sync::Arc;
 
 use super::{
-    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter, describe, fingerprint,
+    BuildError, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter, describe, fingerprint,
     java_hash::java_set_order,
     node::{Node, NodeKind, reachable, store_users},
     writer::Copartition,
 };
 
-pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
+pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildError> {
     let mut groups = components(&writer.nodes);
     groups.sort_by_key(|members| writer.added_sources.contains(&writer.nodes[members[0]].name));
     let mut subtopologies = Vec::new();
@@ -24,7 +24,8 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
     let analysis = super::Analysis::new(&mut writer, &mut subtopologies);
-    Topology {
+    let warnings = writer.judge_hazards()?;
+    Ok(Topology {
         merges: Arc::default(),
         by_input_key: Vec::new(),
         input_key_holders: Vec::new(),
@@ -37,7 +38,8 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             nodes: writer.nodes,
             source_serdes: writer.source_serdes,
             stores: writer.stores,
-            warnings: writer.warnings,
+            warnings,
+            accepted: writer.accepted,
             rekeyed_outputs: writer.rekeyed_outputs,
             global_store_builders: writer.global_stores,
             subtopologies,
@@ -47,7 +49,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             event_time: writer.event_time,
             wrapper: writer.wrapper,
         }),
-    }
+    })
 }
 
 /// Returns the connected components in the order of their first nodes. The nodes of each are in ascending order.

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Builder, SinkTarget, TopicRef, TopologyWriter,
+    Builder, Hazard, Risk, SinkTarget, TopicRef, TopologyWriter,
     node::{Node, NodeKind, async_settings, descendants, reachable_from, topic_readers, topics_read},
 };
 
@@ -73,11 +73,6 @@ impl Builder {
     }
 }
 
-/// Whether a node has a store other than the one in which an async operator holds records.
-fn has_state(node: &Node) -> bool {
-    node.stores.len() > usize::from(async_settings(node).is_some())
-}
-
 pub(super) fn plan(writer: &mut TopologyWriter) {
     let (nodes, history) = (&writer.nodes, &writer.history);
     let has_history = |n: &usize| nodes[*n].source_topics().iter().any(|topic| history.covers(topic));
@@ -93,11 +88,21 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
     let joins = skipping
         .iter()
         .filter(|n| history.versioned_joins.contains(&nodes[**n].name));
-    let mut warnings: Vec<String> = joins
-        .map(|n| format!("{} {DROPPED_HISTORY_WARNING}", writer.name_with_location(*n)))
+    let hazard = |n: usize, text| Hazard::new(&nodes[n].name, text).unless_accepted(Risk::MissingHistory);
+    let mut hazards: Vec<Hazard> = joins
+        .map(|n| {
+            hazard(
+                *n,
+                format!("{} {DROPPED_HISTORY_WARNING}", writer.name_with_location(*n)),
+            )
+        })
         .collect();
     skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
-    warnings.extend(skipping.iter().filter_map(|n| missed_history_warning(writer, *n)));
+    hazards.extend(
+        skipping
+            .iter()
+            .filter_map(|n| Some(hazard(*n, missed_history_warning(writer, *n)?))),
+    );
     let source_backed_stores = writer.stores.iter().filter(|store| {
         let topic = store.source_changelog.as_ref();
         topic.is_some_and(|topic| history.topics.contains(topic))
@@ -112,10 +117,10 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         let message = "history_before requires builder.event_time(EventTime::ordered())";
         violations.push((nodes[*source].name.clone(), message));
     }
-    let reaches_state = |source: &usize| descendants(nodes, *source).iter().any(|n| has_state(&nodes[*n]));
+    let reaches_state = |source: &usize| descendants(nodes, *source).iter().any(|n| nodes[*n].has_state());
     writer.history.stateful_topics = topics_read(nodes, sources.into_iter().filter(reaches_state));
     writer.history.skipping = skipping.iter().map(|n| nodes[*n].name.clone()).collect();
-    writer.warnings.extend(warnings);
+    writer.hazards.extend(hazards);
     for (name, message) in violations {
         writer.violation(&name, message);
     }
@@ -135,7 +140,7 @@ fn missed_history_warning(writer: &TopologyWriter, index: usize) -> Option<Strin
         ),
     };
     let downstream = reachable_from(nodes, first).into_iter().chain([first]);
-    let node_without_history = downstream.filter(|n| has_state(&nodes[*n])).min()?;
+    let node_without_history = downstream.filter(|n| nodes[*n].has_state()).min()?;
     Some(format!(
         "{} skips history, so {} starts without it; {remedy}",
         writer.name_with_location(index),

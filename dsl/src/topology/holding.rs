@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    TopologyWriter,
+    Hazard, Risk, TopologyWriter,
     node::{
         Node, async_settings, clock_users, descendants, internal_sink, reachable, reachable_from, store_owner,
         store_users, timing,
@@ -54,19 +54,25 @@ pub(super) fn async_operator_nodes(
 
 impl TopologyWriter {
     pub(super) fn check_async_operators(&mut self) {
+        if self.accepted.contains(&Risk::Reordering) {
+            return;
+        }
+        let is_exact = self.event_time.exact;
+        let advice = if is_exact {
+            ""
+        } else {
+            ", or accept that with Async::allow_reordering()"
+        };
         let checked_operators: Vec<_> = async_operators(&self.nodes)
-            .filter(|(_, settings)| !settings.allows_reordering)
+            .filter(|(_, settings)| is_exact || !settings.allows_reordering)
             .collect();
         for (index, settings) in checked_operators {
-            let name = self.nodes[index].name.clone();
-            if let Some(problem) = self.reordering_error(index, settings) {
-                self.violation(
-                    &name,
-                    format!("{problem}, or accept that with Async::allow_reordering()"),
-                );
-            } else if let Some(warning) = self.latency_warning(index) {
-                self.warnings
-                    .push(format!("{warning}, or accept that with Async::allow_reordering()"));
+            let (name, error) = (self.nodes[index].name.clone(), self.reordering_error(index, settings));
+            if let Some(problem) = error.as_ref().filter(|_| !is_exact) {
+                self.violation(&name, format!("{problem}{advice}"));
+            } else if let Some(problem) = error.or_else(|| self.latency_warning(index)) {
+                self.hazards
+                    .push(Hazard::new(&name, problem + advice).unless_accepted(Risk::Reordering));
             }
         }
     }

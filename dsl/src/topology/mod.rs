@@ -15,6 +15,7 @@ mod fingerprint;
 pub(crate) mod global_joins;
 mod graph_node;
 mod group;
+mod hazard;
 mod history;
 mod holding;
 mod instantiate;
@@ -51,7 +52,7 @@ pub use analysis::{
 pub(crate) use analysis::{deadlines::Ttl, routes::Route};
 #[doc(hidden)]
 pub use assemble::{Assemble, AssembleError};
-use call_site::CallSite;
+pub(crate) use call_site::CallSite;
 #[doc(hidden)]
 pub use changes::{CommittedTask, OutdatedEntries, StoreKeys, growth, manifest};
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
@@ -60,6 +61,7 @@ pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
+pub(crate) use hazard::{Hazard, is_always_null};
 #[doc(hidden)]
 pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
@@ -107,6 +109,7 @@ pub(crate) struct TopologyData {
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) global_store_builders: Vec<StoreBuilder>,
     pub(crate) warnings: Vec<String>,
+    accepted: Vec<Risk>,
     pub(crate) rekeyed_outputs: std::collections::HashSet<Arc<str>>,
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
@@ -355,7 +358,8 @@ impl Topology {
         self.inner.nodes.iter().any(Node::is_dynamic_sink)
     }
     /// Returns likely mistakes that do not prevent the topology from running, such as a processor with a store after a key
-    /// change. An application logs them when it starts, and the test driver prints them.
+    /// change. An application logs them when it starts, and the test driver prints them. An
+    /// [exact](crate::stream::StreamsBuilder::exact) topology has none, because `build` refuses such mistakes.
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
     }

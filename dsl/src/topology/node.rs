@@ -134,6 +134,11 @@ impl Node {
         timing(self).is_some_and(|timing| timing.holds)
     }
 
+    /// Whether the node has a store other than the one in which an async operator holds records.
+    pub(super) fn has_state(&self) -> bool {
+        self.stores.len() > usize::from(async_settings(self).is_some())
+    }
+
     pub(super) fn is_sink(&self) -> bool {
         matches!(self.kind, NodeKind::Sink { .. })
     }

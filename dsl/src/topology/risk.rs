@@ -15,8 +15,23 @@ pub enum Risk {
     Feedback,
     /// A record sees a global table or store as it is at the time of processing.
     UnversionedGlobalTable,
-    /// Punctuations, timers or a TTL follow the wall clock.
+    /// Punctuations, timers, a TTL or the timestamps of a source follow the wall clock.
     WallClock,
     /// An operator depends on intermediate updates that are not defined, as after a foreign-key join or a record cache.
     IntermediateResults,
+    /// A stream-time punctuation follows the records of its own task, and starts again with that task.
+    Punctuation,
+    /// Several calls of `to` write one topic, so the records of a key can arrive in any order.
+    OutputOrder,
+    /// A store loses rows, because it has no changelog or evicts them.
+    LostState,
+    /// An operator does not get the history of a warm start.
+    MissingHistory,
+}
+
+impl Risk {
+    /// Appends the code that accepts this risk to the text of a refusal.
+    pub(crate) fn offer(self, text: &str) -> String {
+        format!("{text}; to run it as it is, add `builder.accept(Risk::{self:?});`")
+    }
 }

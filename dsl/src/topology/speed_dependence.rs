@@ -1,11 +1,13 @@
-//! Warns about operators whose results can depend on the relative speed of tasks: one warning for each cause.
+//! Finds operators whose results can depend on the relative speed of tasks: one hazard for each cause.
 use std::collections::BTreeSet;
 
 use millstream_state::StoreKind;
 
 use super::{
-    TopologyWriter,
-    node::{ancestors, children, clock_users, dependents, is_internal, reachable, store_owner, timing},
+    Hazard, Risk, TopologyWriter,
+    node::{
+        Role, ancestors, children, clock_users, dependents, is_internal, reachable, reachable_from, store_owner, timing,
+    },
 };
 
 impl TopologyWriter {
@@ -15,24 +17,29 @@ impl TopologyWriter {
             let Some(topic) = self.nodes[index].source_topics().pop().filter(is_internal) else {
                 continue;
             };
-            let (topic, operators) = (topic.name(), self.order_sensitive_operators_after(index));
+            let (topic, mut operators) = (topic.name(), self.order_sensitive_operators_after(index));
+            let has_responses = topic.to_lowercase().contains("-subscription-response");
+            if has_responses && self.event_time.exact {
+                operators.extend(self.stateful_stream_operators_after(index));
+            }
             if operators.is_empty() {
                 continue;
             }
             if topic.ends_with("-repartition") {
                 unordered_topics.push(topic.to_string());
                 affected.extend(operators);
-            } else if topic.to_lowercase().contains("-subscription-response") {
+            } else if has_responses {
                 self.warn_about_foreign_key_join(index, &operators);
             }
         }
         if !self.event_time.ordered && !affected.is_empty() {
-            self.warnings.push(format!(
+            let text = format!(
                 "with several threads or instances, the results of {} can depend on processing speed, because records \
                  arrive through {} in any order; add `builder.event_time(EventTime::ordered());`",
                 self.format_operator_names(&affected),
                 unordered_topics.join(", ")
-            ));
+            );
+            self.hazards.push(Hazard::new(&"event_time".into(), text));
         }
     }
 
@@ -48,12 +55,13 @@ impl TopologyWriter {
             read.find(|store| store_owner(nodes, store).is_some_and(|writer| upstream.contains(&writer)))
         });
         if let Some(store) = shared {
-            self.warnings.push(format!(
+            let text = format!(
                 "both sides of {} change with the store {store}, so, as in Kafka Streams, the join can miss a deletion or \
                  retract a wrong value; compute the result with map_values instead, or derive both sides from that table \
                  with a Materialized::named(..).caching(false) of their own",
                 self.name_with_location(index)
-            ));
+            );
+            self.hazards.push(Hazard::new(&nodes[index].name, text));
         }
     }
 
@@ -61,12 +69,14 @@ impl TopologyWriter {
         let child = |n: usize| self.nodes[n].children.first().copied().unwrap_or(n);
         // The source of the responses feeds the resolver, which feeds the node of the join result.
         let join = self.name_with_location(child(child(responses)));
-        self.warnings.push(format!(
+        let text = format!(
             "the results of {} can depend on processing speed, because only the final table is defined after the \
              foreign-key join {join}, not its updates or their times; to enrich a stream, use \
              `stream.select_key(foreign_key).join(&table, ..)` with EventTime::ordered() instead",
             self.format_operator_names(operators)
-        ));
+        );
+        self.hazards
+            .push(Hazard::new(&self.nodes[responses].name, text).unless_accepted(Risk::IntermediateResults));
     }
 
     /// Returns the order-sensitive operators that a source affects through records, internal topics and tables.
@@ -80,6 +90,20 @@ impl TopologyWriter {
             .filter(|n| self.is_order_sensitive(*n))
             .filter_map(|n| clock_users(nodes, n).next())
             .collect()
+    }
+
+    /// Returns the operators with state that take the updates of a table downstream of `source` as separate records.
+    fn stateful_stream_operators_after(&self, source: usize) -> BTreeSet<usize> {
+        let nodes = &self.nodes;
+        let streams = reachable_from(nodes, source)
+            .into_iter()
+            .filter(|n| nodes[*n].role == Role::ToStream);
+        // An immediate `to_table` keeps only the last update.
+        let readers = streams
+            .flat_map(|n| &nodes[n].children)
+            .filter(|n| nodes[**n].role != Role::ToTable);
+        let downstream = readers.flat_map(|n| reachable_from(nodes, *n).into_iter().chain([*n]));
+        downstream.filter(|n| nodes[*n].has_state()).collect()
     }
 
     fn is_order_sensitive(&self, index: usize) -> bool {

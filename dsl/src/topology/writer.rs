@@ -27,7 +27,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) nodes: Vec<Node>,
     pub(crate) by_name: HashMap<Arc<str>, usize>,
     pub(crate) stores: Vec<StoreBuilder>,
-    pub(crate) warnings: Vec<String>,
+    pub(crate) hazards: Vec<super::Hazard>,
+    pub(crate) accepted: Vec<super::Risk>,
     pub(crate) global_stores: Vec<StoreBuilder>,
     pub(crate) copartitioned: Vec<Copartition>,
     /// Operators that reject inputs with different partition counts.
@@ -379,7 +380,7 @@ impl TopologyWriter {
                 violations: self.violations,
             });
         }
-        Ok(group::topology(self))
+        group::topology(self)
     }
 }
 

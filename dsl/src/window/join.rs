@@ -1,7 +1,7 @@
 //! The windows of stream-stream joins.
 use std::time::Duration;
 
-use super::{DAY_MS, whole_millis};
+use super::{DAY_MS, StatesGrace, whole_millis};
 
 /// The window of a stream-stream join. A record matches records of the other stream with timestamps in
 /// `[time - before, time + after]`. No grace period by default. Kafka Streams: `JoinWindows.ofTimeDifferenceAndGrace`.
@@ -20,6 +20,7 @@ pub struct JoinWindows {
     pub(crate) before_ms: i64,
     pub(crate) after_ms: i64,
     pub(crate) grace_ms: i64,
+    pub(crate) states_grace: StatesGrace,
     /// Whether an unmatched record is emitted on arrival instead of when its window closes.
     pub(crate) emits_on_arrival: bool,
 }
@@ -50,6 +51,7 @@ impl JoinWindows {
             before_ms: ms,
             after_ms: ms,
             grace_ms: 0,
+            states_grace: StatesGrace(false),
             emits_on_arrival: false,
         }
     }
@@ -186,7 +188,7 @@ impl JoinWindows {
         self
     }
     /// Sets the grace period for out-of-order records of the other stream, in stream time. It also delays the unmatched
-    /// results of left and outer joins. Default: zero.
+    /// results of left and outer joins. Default: zero; an exact topology must state it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -209,6 +211,7 @@ impl JoinWindows {
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace_ms = whole_millis(grace);
+        self.states_grace = StatesGrace(true);
         self
     }
     /// Returns the length of the window in milliseconds, without the grace period.

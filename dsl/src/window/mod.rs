@@ -25,6 +25,16 @@ pub(crate) use duration::{DAY_MS, whole_millis};
 pub(crate) use emit::Emission;
 pub(crate) use shared::{Alignment, SharedWindows};
 
+/// Whether `grace` has been called. Definitions of the same windows are equal either way.
+#[derive(Clone, Copy, Debug, Eq)]
+pub(crate) struct StatesGrace(pub(crate) bool);
+
+impl PartialEq for StatesGrace {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// Windows that depend only on a record's timestamp: tumbling, hopping and unlimited windows.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not say what windows are wanted",

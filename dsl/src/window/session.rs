@@ -1,7 +1,7 @@
 //! Session windows.
 use std::time::Duration;
 
-use super::whole_millis;
+use super::{StatesGrace, whole_millis};
 
 /// Sessions: records of a key belong together as long as no gap between them is longer than the inactivity gap. Both
 /// ends are inclusive. No grace period by default. Kafka Streams: `SessionWindows.ofInactivityGapAndGrace`.
@@ -25,6 +25,7 @@ use super::whole_millis;
 pub struct SessionWindows {
     pub(crate) gap_ms: i64,
     pub(crate) grace_ms: i64,
+    pub(crate) states_grace: StatesGrace,
 }
 impl SessionWindows {
     /// Creates sessions that end after `gap` of inactivity, with no grace period. A zero gap merges equal timestamps.
@@ -51,10 +52,11 @@ impl SessionWindows {
         Self {
             gap_ms: whole_millis(gap),
             grace_ms: 0,
+            states_grace: StatesGrace(false),
         }
     }
     /// Sets the grace period. A session accepts out-of-order records until stream time passes `end + gap + grace`.
-    /// After that, they are dropped. Default: zero.
+    /// After that, they are dropped. Default: zero; an exact topology must state it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -75,6 +77,7 @@ impl SessionWindows {
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace_ms = whole_millis(grace);
+        self.states_grace = StatesGrace(true);
         self
     }
 }

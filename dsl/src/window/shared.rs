@@ -15,7 +15,7 @@ trait AnyWindows: Send + Sync {
     fn grace_ms(&self) -> i64;
     fn closes(&self) -> bool;
     fn problem(&self) -> Option<String>;
-    fn tumbles(&self) -> bool;
+    fn as_time_windows(&self) -> Option<&TimeWindows>;
     fn alignment(&self) -> Alignment;
 }
 impl<W: Windows> AnyWindows for W {
@@ -38,9 +38,8 @@ impl<W: Windows> AnyWindows for W {
     fn problem(&self) -> Option<String> {
         Windows::problem(self)
     }
-    fn tumbles(&self) -> bool {
-        let windows = (self as &dyn Any).downcast_ref::<TimeWindows>();
-        windows.is_some_and(TimeWindows::tumbles)
+    fn as_time_windows(&self) -> Option<&TimeWindows> {
+        (self as &dyn Any).downcast_ref()
     }
     fn alignment(&self) -> Alignment {
         let windows = self as &dyn Any;
@@ -100,7 +99,10 @@ impl SharedWindows {
     }
     /// Returns whether these are tumbling `TimeWindows`. Each timestamp then has one window, found without user code.
     pub(crate) fn tumbles(&self) -> bool {
-        self.0.tumbles()
+        self.0.as_time_windows().is_some_and(TimeWindows::tumbles)
+    }
+    pub(crate) fn states_grace(&self) -> bool {
+        self.0.as_time_windows().is_none_or(|windows| windows.states_grace.0)
     }
     /// Returns the custom window that begins at `start`. Stores keep only the start, and custom windows can vary in length.
     pub(crate) fn starting_at(&self, start: i64) -> Option<Window> {

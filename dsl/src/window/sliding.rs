@@ -1,7 +1,7 @@
 //! Sliding windows.
 use std::time::Duration;
 
-use super::whole_millis;
+use super::{StatesGrace, whole_millis};
 
 /// Sliding windows: two records share a window if their timestamps differ by at most the given difference. Both ends
 /// are inclusive. No grace period by default. Kafka Streams: `SlidingWindows.ofTimeDifferenceAndGrace`.
@@ -26,6 +26,7 @@ use super::whole_millis;
 pub struct SlidingWindows {
     pub(crate) difference_ms: i64,
     pub(crate) grace_ms: i64,
+    pub(crate) states_grace: StatesGrace,
 }
 impl SlidingWindows {
     /// Creates windows `[t, t + difference]` with no grace period, one for each set of records at most `difference`
@@ -53,10 +54,11 @@ impl SlidingWindows {
         Self {
             difference_ms: whole_millis(difference),
             grace_ms: 0,
+            states_grace: StatesGrace(false),
         }
     }
     /// Sets the grace period: how long after its end, in stream time, a window accepts out-of-order records. Later ones
-    /// are dropped. Default: zero.
+    /// are dropped. Default: zero; an exact topology must state it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -77,6 +79,7 @@ impl SlidingWindows {
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace_ms = whole_millis(grace);
+        self.states_grace = StatesGrace(true);
         self
     }
 }

@@ -1,7 +1,7 @@
 //! Tumbling and hopping windows: fixed length, aligned to the epoch.
 use std::time::Duration;
 
-use super::{Window, Windows, whole_millis};
+use super::{StatesGrace, Window, Windows, whole_millis};
 
 /// Windows of a fixed length, aligned to the epoch: `[start, start + size)`.
 ///
@@ -23,6 +23,7 @@ pub struct TimeWindows {
     size_ms: i64,
     pub(super) advance_ms: i64,
     grace_ms: i64,
+    pub(crate) states_grace: StatesGrace,
 }
 
 impl TimeWindows {
@@ -51,6 +52,7 @@ impl TimeWindows {
             size_ms,
             advance_ms: size_ms,
             grace_ms: 0,
+            states_grace: StatesGrace(false),
         }
     }
     /// Creates hopping windows that start every `interval`, so that a record belongs to several. Default: the window
@@ -77,7 +79,7 @@ impl TimeWindows {
         self
     }
     /// Sets the grace period: how long after its end, in stream time, a window accepts out-of-order records. Later ones
-    /// are dropped. Default: zero.
+    /// are dropped. Default: zero; an exact topology must state it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -99,6 +101,7 @@ impl TimeWindows {
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace_ms = whole_millis(grace);
+        self.states_grace = StatesGrace(true);
         self
     }
 

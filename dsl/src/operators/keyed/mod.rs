@@ -129,6 +129,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     fn stores(&self, builder: &mut Builder, inherited: Option<&SharedSerde<K>>) -> [StoreBuilder; 2] {
         let key = builder.resolve_serde(&self.name, self.key.as_ref(), inherited);
         let value = builder.resolve_serde(&self.name, self.value.as_ref(), None);
+        builder.check_not_always_null(&self.name, Some(&key));
         let timers = timer_store(builder, &format!("{}-timers", self.name).into(), Some(&key));
         let mut state = Store::<K, V>::timestamped_key_value(self.name.clone())
             .with(key, value)

@@ -8,7 +8,7 @@ use millstream_state::StoreKind;
 
 use super::time_flow::{Flow, TimeFlow};
 use crate::topology::{
-    OrderPlan, Subtopology, TopicRef, TopologyWriter,
+    Hazard, OrderPlan, Subtopology, TopicRef, TopologyWriter,
     node::{Node, Role, is_window_suppression, operator_parts, reachable_from, store_users, timing},
 };
 
@@ -50,16 +50,17 @@ fn detached_from_clock(
         }
         let mut affected = reachable_from(nodes, index);
         affected.extend(is_in_cycle.then_some(index));
-        // Warn only about a custom processor without `hold`. `ordering.rs` warns about re-read output and about cycles.
+        // Warn only about a custom processor without `hold`. Re-read output and cycles have their own hazards.
         if node.role == Role::Processor(None)
             && let Some(target) = affected.intersection(due_work_nodes).next()
         {
             let [processor, target] = [index, *target].map(|n| writer.name_with_location(n));
-            writer.warnings.push(format!(
+            let text = format!(
                 "{processor} may forward records with earlier timestamps, so {target} follows only the records of its own partition and its \
                  results can differ on a backlog; declare how old they can be with Processing::hold, which is \
                  .hold(Duration::ZERO) if the processor keeps the timestamps"
-            ));
+            );
+            writer.hazards.push(Hazard::new(&node.name, text));
         }
         all.extend(affected);
     }

@@ -2,6 +2,7 @@
 pub(super) mod changelog_order;
 mod clocks;
 pub(super) mod deadlines;
+mod hazards;
 pub(super) mod keyed_inputs;
 pub(super) mod ordering;
 pub(super) mod routes;
@@ -32,10 +33,11 @@ pub(crate) struct Analysis {
 }
 
 impl Analysis {
-    /// Also adds warnings to `writer`, and extends the retention of stores whose clocks lag.
+    /// Also adds hazards to `writer`, and extends the retention of stores whose clocks lag.
     pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology]) -> Self {
         let time = TimeFlow::new(&writer.nodes, &writer.stores);
         let order = ordering::plan(writer, subtopologies, &time);
+        writer.hazards.extend(hazards::find(writer, &order));
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);
         if writer.event_time != EventTime::default() {

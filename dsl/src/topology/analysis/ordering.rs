@@ -11,7 +11,7 @@ use std::{
 
 use super::time_flow::TimeFlow;
 use crate::topology::{
-    SinkTarget, SourceTopics, Subtopology, TopicRef, TopologyWriter,
+    Hazard, Risk, SinkTarget, SourceTopics, Subtopology, TopicRef, TopologyWriter,
     node::{Node, NodeKind, Role, async_settings, descendants, internal_sink, is_internal, reachable, store_owner},
 };
 
@@ -127,11 +127,14 @@ fn disable_caches(writer: &mut TopologyWriter) {
         if store.default_caching {
             store.spec.caching = crate::engine::mutants::is_injected("CacheBeforeFilter");
         } else {
-            writer.warnings.push(format!(
+            let text = format!(
                 "commits decide which updates of {} reach {}, so results can differ on a backlog; remove caching(true) to \
                  forward every update",
                 store.spec.name, observer.name
-            ));
+            );
+            writer
+                .hazards
+                .push(Hazard::new(&store.spec.name, text).unless_accepted(Risk::IntermediateResults));
         }
     }
 }
@@ -154,14 +157,14 @@ impl Source {
     }
 }
 
-/// Plans the lanes and writers, and adds a warning for each place where order cannot be guaranteed.
+/// Plans the lanes and writers, and adds a hazard for each place where order cannot be guaranteed.
 pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], time: &TimeFlow) -> OrderPlan {
     let mut plan = OrderPlan::default();
     if !writer.event_time.ordered {
         return plan;
     }
     let sources = sources_to_order(writer, subtopologies, time);
-    let labels = lane_labels(&sources, &mut writer.warnings);
+    let labels = lane_labels(&sources, &mut writer.hazards);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
         let lane = *lane_of.entry(*label).or_insert_with(|| {
@@ -181,12 +184,6 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], t
         plan.sources.extend_from_slice(&source.topics);
     }
     for topic in &plan.sources {
-        if !is_internal(topic) && subtopologies.iter().any(|s| s.sinks.contains(topic)) {
-            writer.warnings.push(format!(
-                "the topology writes and reads the topic {}, but only repartition topics are ordered; use repartition() instead",
-                topic.name()
-            ));
-        }
         let feeders = || {
             sources
                 .iter()
@@ -252,7 +249,7 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
 /// Returns a label for each source. Sources with the same label form a lane. Each source starts in its own lane, and
 /// two lanes of a sub-topology are merged unless that creates a cycle. Sources that share a store are merged first,
 /// because results depend on the order of their records.
-fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
+fn lane_labels(sources: &[Source], hazards: &mut Vec<Hazard>) -> Vec<usize> {
     let index_pairs = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
     let feeds: Vec<_> = index_pairs()
         .filter(|(a, b)| sources[*b].topics.iter().any(|t| sources[*a].sinks.contains(t)))
@@ -281,12 +278,13 @@ fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
             // Only foreign-key join topics end in `-topic`. That join discards outdated responses, so do not warn.
             && !(is_internal(second) && second.name().ends_with("-topic"))
         {
-            warnings.push(format!(
+            let text = format!(
                 "records of {} and {} meet in the store {store}, but one input depends on the other and cannot wait for it, so \
                  results may differ on a backlog; call repartition() on the branch that reaches the store directly",
                 first.name(),
                 second.name()
-            ));
+            );
+            hazards.push(Hazard::new(store, text).unless_accepted(Risk::Feedback));
         }
     }
     labels

@@ -1,0 +1,162 @@
+//! Finds the settings, stores, inputs and outputs that can give a wrong result although all records are in order.
+use std::collections::BTreeSet;
+
+use millstream_state::StoreKind;
+
+use crate::topology::{
+    Hazard, OrderPlan, Risk, StoreBuilder, TopicRef, TopologyWriter,
+    manifest::Kind,
+    node::{Node, Role, ancestors, is_internal, reachable, store_owner, timing},
+};
+
+pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
+    let mut found = Vec::new();
+    if !writer.event_time.slack.is_zero() {
+        let text = "slack lets records pass out of order, so results depend on processing speed";
+        found.push(Hazard::if_exact(&"event_time".into(), text).unless_accepted(Risk::Slack));
+    }
+    for store in writer
+        .stores
+        .iter()
+        .filter(|store| store.settings.kind() != Kind::Index)
+    {
+        if let Some(owner) = store_owner(&writer.nodes, &store.spec.name) {
+            found.extend(lost_state(store));
+            found.extend(wall_clock_ttl(store, &writer.nodes[owner]));
+            found.extend(ranked_windows(&writer.nodes, store, owner));
+        }
+    }
+    found.extend(
+        writer
+            .global_stores
+            .iter()
+            .filter_map(|store| unversioned_reads(&writer.nodes, store)),
+    );
+    for (index, node) in writer.nodes.iter().enumerate() {
+        found.extend(
+            node.source_topics()
+                .iter()
+                .filter_map(|topic| own_output(writer, order, node, topic)),
+        );
+        found.extend(unordered_output(writer, order, index));
+    }
+    found
+}
+
+fn lost_state(store: &StoreBuilder) -> Option<Hazard> {
+    let text = if matches!(store.spec.kind, StoreKind::Lru { .. }) {
+        "which rows an LRU store evicts depends on partitions and restarts; use a key-value store with `.ttl(..)`"
+    } else if !store.spec.logging && store.source_changelog.is_none() {
+        "a store without a changelog loses its rows when its task moves; remove `.logging(false)`"
+    } else {
+        return None;
+    };
+    Some(Hazard::if_exact(&store.spec.name, text).unless_accepted(Risk::LostState))
+}
+
+fn wall_clock_ttl(store: &StoreBuilder, owner: &Node) -> Option<Hazard> {
+    let text = "its rows expire by the wall clock, so results differ on a backlog; use `.ttl(..)`";
+    (store.ttl?.by_wall_clock && owner.role != Role::Requests)
+        .then(|| Hazard::if_exact(&store.spec.name, text).unless_accepted(Risk::WallClock))
+}
+
+fn ranked_windows(nodes: &[Node], store: &StoreBuilder, owner: usize) -> Option<Hazard> {
+    let tables = |n: usize| match nodes[n].role {
+        Role::ToStream => Vec::new(),
+        _ => nodes[n].parents.clone(),
+    };
+    // A span of 0 stands for unlimited windows.
+    let expires = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.is_window && timing.span_ms != Some(0));
+    (store.settings.kind() == Kind::Ranking && reachable(owner, tables).iter().any(expires)).then(|| {
+        let text = format!(
+            "{} keeps and ranks windows after they have expired; before top_n, add \
+             `.to_stream().to_table_opt_with(Materialized::named(..).ttl(..))`",
+            store.spec.name
+        );
+        Hazard::new(&store.spec.name, text)
+    })
+}
+
+/// Returns a join with a global store, or else a custom processor, which can read it without declaring that.
+fn global_reader<'a>(nodes: &'a [Node], store: &StoreBuilder) -> Option<&'a Node> {
+    let joins = |node: &&Node| node.processor().and_then(|factory| factory.global_store()) == Some(&*store.spec.name);
+    let is_custom = |node: &&Node| matches!(node.role, Role::Processor(_));
+    nodes.iter().find(joins).or_else(|| nodes.iter().find(is_custom))
+}
+
+fn unversioned_reads(nodes: &[Node], store: &StoreBuilder) -> Option<Hazard> {
+    let reader = global_reader(nodes, store).filter(|_| store.lead_ms.is_none())?;
+    let topic = store.source_changelog.as_ref()?;
+    let text = format!(
+        "it sees the rows of {topic} as they are at the time of processing, so results differ on a backlog; join with \
+         `builder.versioned_global_table({topic:?}, seconds(5))`"
+    );
+    Some(Hazard::if_exact(&reader.name, text).unless_accepted(Risk::UnversionedGlobalTable))
+}
+
+/// Checks whether the topology itself writes a topic of `source`.
+fn own_output(writer: &TopologyWriter, order: &OrderPlan, source: &Node, topic: &TopicRef) -> Option<Hazard> {
+    let (nodes, name) = (&writer.nodes, topic.name());
+    let is_written = nodes.iter().any(|node| node.sink_topic().as_ref() == Some(topic));
+    if !writer.event_time.ordered || is_internal(topic) || !is_written {
+        return None;
+    }
+    let is_filled = |store: &&StoreBuilder| store.source_changelog.as_ref() == Some(name);
+    let text = if let Some(store) = writer.global_stores.iter().find(is_filled) {
+        format!(
+            "the topology fills its own global table from the topic {name}, and {} does not wait for those rows, so results \
+             differ on a backlog; use `stream.select_key(..).join(&table, ..)` instead",
+            global_reader(nodes, store)?.name
+        )
+    } else if writer.event_time.exact || order.sources.contains(topic) {
+        format!(
+            "the topology writes and reads the topic {name}, but only repartition topics are ordered; use repartition() instead"
+        )
+    } else {
+        return None;
+    };
+    Some(Hazard::new(&source.name, text).unless_accepted(Risk::Feedback))
+}
+
+/// Checks whether records reach the topic of a sink from inputs that do not wait for each other.
+fn unordered_output(writer: &TopologyWriter, order: &OrderPlan, sink: usize) -> Option<Hazard> {
+    let nodes = &writer.nodes;
+    let has_replies = |topic: &TopicRef| {
+        writer
+            .requests
+            .iter()
+            .any(|source| source.reply_topics.contains(topic.name()))
+    };
+    let topic = nodes[sink]
+        .sink_topic()
+        .filter(|topic| !is_internal(topic) && !has_replies(topic))?;
+    // The lane of each input, or its node if it needs no lane. A foreign-key join defines only its final table.
+    let inputs = |sink: usize| {
+        let sources = ancestors(nodes, sink)
+            .into_iter()
+            .filter_map(|n| Some((n, nodes[n].source_topics().pop()?)));
+        let sources = sources.filter(|(_, topic)| !(is_internal(topic) && topic.name().ends_with("-topic")));
+        BTreeSet::from_iter(sources.map(|(n, topic)| order.lane_of(&topic).ok_or(n)))
+    };
+    let first = nodes
+        .iter()
+        .position(|node| node.sink_topic().as_ref() == Some(&topic))?;
+    let (risk, cause) = if inputs(sink).len() > 1 {
+        (
+            Risk::Feedback,
+            "an input meets records derived from itself; call repartition() on the direct branch",
+        )
+    } else if inputs(first) != inputs(sink) {
+        (
+            Risk::OutputOrder,
+            "an earlier `to` writes it from other tasks; use `first.merge(&second).to(..)`",
+        )
+    } else {
+        return None;
+    };
+    let text = format!(
+        "the records of a key can reach the topic {} in any order, because {cause}",
+        topic.name()
+    );
+    Some(Hazard::if_exact(&nodes[sink].name, text).unless_accepted(risk))
+}

@@ -1,0 +1,110 @@
+//! Reports what can give a wrong result: as a warning under `StreamsBuilder::new`, and as an error under `exact`.
+use std::{any::type_name, sync::Arc};
+
+use super::{BuildError, Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind};
+use crate::serde::SharedSerde;
+
+/// One place where results can differ from those of the sequential program.
+#[derive(Clone)]
+#[must_use]
+pub(crate) struct Hazard {
+    /// The operator or store.
+    name: Arc<str>,
+    /// The problem and the code that fixes it.
+    text: String,
+    risk: Option<Risk>,
+    warns: bool,
+    site: CallSite,
+}
+
+impl Hazard {
+    #[track_caller]
+    pub(crate) fn new(name: &Arc<str>, text: impl Into<String>) -> Self {
+        Self {
+            name: name.clone(),
+            text: text.into(),
+            risk: None,
+            warns: true,
+            site: CallSite::caller(),
+        }
+    }
+
+    /// Creates a hazard that is ordinary behaviour in Kafka Streams, so that `new()` does not warn about it.
+    #[track_caller]
+    pub(crate) fn if_exact(name: &Arc<str>, text: impl Into<String>) -> Self {
+        Self {
+            warns: false,
+            ..Self::new(name, text)
+        }
+    }
+
+    pub(crate) fn unless_accepted(self, risk: Risk) -> Self {
+        Self {
+            risk: Some(risk),
+            ..self
+        }
+    }
+
+    fn to_violation(&self, writer: &TopologyWriter) -> Violation {
+        let message = match self.risk {
+            Some(risk) => risk.offer(&self.text),
+            None => self.text.clone(),
+        };
+        let site = self.site.or(writer.sites.get(&self.name).copied());
+        site.to_violation(ViolationKind::Topology, &self.name, message)
+    }
+}
+
+impl TopologyWriter {
+    /// Returns the warnings, or refuses an exact topology.
+    pub(super) fn judge_hazards(&self) -> Result<Vec<String>, BuildError> {
+        let is_open = |hazard: &&Hazard| hazard.risk.is_none_or(|risk| !self.accepted.contains(&risk));
+        let open = self.hazards.iter().filter(is_open);
+        if !self.event_time.exact {
+            let warning = |hazard: &Hazard| hazard.site.append_location(hazard.text.clone());
+            return Ok(open.filter(|hazard| hazard.warns).map(warning).collect());
+        }
+        let violations = Vec::from_iter(open.map(|hazard| hazard.to_violation(self)));
+        match violations.is_empty() {
+            true => Ok(Vec::new()),
+            false => Err(BuildError { violations }),
+        }
+    }
+}
+
+/// Whether a type has only one value, which is null.
+pub(crate) fn is_always_null<T>(serde: &SharedSerde<T>) -> bool {
+    size_of::<T>() == 0 && serde.null().is_some_and(|value| serde.is_null(&value))
+}
+
+impl Builder {
+    /// Checks a key or value type of an operator that drops nulls, or takes them for deletions.
+    #[track_caller]
+    pub(crate) fn check_not_always_null<T>(&mut self, name: &Arc<str>, serde: Option<&SharedSerde<T>>) {
+        if !serde.is_some_and(is_always_null) {
+            return;
+        }
+        let text = format!(
+            "`{}` is always null, so every record would be lost; use a constant such as `0_i64` instead",
+            type_name::<T>()
+        );
+        let hazard = Hazard::new(name, text);
+        // One call can create a repartition topic and a store.
+        if !self
+            .hazards
+            .iter()
+            .any(|known| known.site == hazard.site && known.text == hazard.text)
+        {
+            self.hazards.push(hazard);
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn check_grace_is_stated(&mut self, name: &Arc<str>, is_stated: bool) {
+        if !is_stated {
+            let text = "its windows must state how long they accept records that are out of order; add \
+                        `.grace(seconds(10))` to them, or `.grace(seconds(0))` if each input partition is sorted by time";
+            self.hazards.push(Hazard::if_exact(name, text));
+        }
+    }
+}
