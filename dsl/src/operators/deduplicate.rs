@@ -94,12 +94,15 @@ impl<K: 'static, V: 'static, I: DefaultSerde> DeduplicationRule<K, V, I> {
 
     /// Registers the two-stage form of the last operator of `stream`. `build()` uses that form if it is safe.
     #[track_caller]
-    fn offer_repartition(self: Arc<Self>, stream: &KStream<K, V>) {
+    fn offer_repartition(self: Arc<Self>, stream: &mut KStream<K, V>) {
         let (builder, name) = (&mut *stream.builder.borrow_mut(), &stream.name);
         let key = available_serde(builder, name, stream.key_serde.as_ref());
         let Some((key, value)) = key.zip(available_serde(builder, name, stream.value_serde.as_ref())) else {
             return;
         };
+        if builder.event_time.exact {
+            stream.key_serde = Some(key.clone());
+        }
         let local = self.store(format!("{name}-store")).resolve(builder);
         let by_key = self.store(format!("{name}-by-key-store")).resolve(builder);
         let topic = added_repartition(builder, &format!("{name}-by-key"), key.clone(), value);
@@ -124,7 +127,7 @@ fn available_serde<T: 'static>(
     name: &Arc<str>,
     inherited: Option<&SharedSerde<T>>,
 ) -> Option<SharedSerde<T>> {
-    if inherited.is_none() && !builder.has_serde::<T>() {
+    if inherited.is_none() && !builder.has_serde::<T>() && !builder.event_time.exact {
         return None;
     }
     Some(builder.resolve_serde(name, None, inherited))
@@ -137,7 +140,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///
     /// If the key may have changed, the stream is repartitioned, and IDs are stored on both sides of the topic. Call
     /// [`repartition`](Self::repartition) first to store them once. `build()` omits the repartition and warns if a type
-    /// has no serde, or if the repartition would move another store or a merge to other tasks.
+    /// has no serde, or if the repartition would move another store or a merge to other tasks. An exact topology always has it.
     ///
     /// The comparison uses event time. IDs are kept in a state store, so they survive restarts.
     ///
@@ -196,9 +199,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let store = rule.store(format!("{name}-store"));
         let factory = rule.stage(store.name(), None);
         // The output stream keeps `repartition_required`, so later operators keep their repartition topics.
-        let deduplicated = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
+        let mut deduplicated = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
         if self.repartition_required {
-            rule.offer_repartition(&deduplicated);
+            rule.offer_repartition(&mut deduplicated);
         }
         deduplicated
     }

@@ -280,7 +280,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     {
         self.process_with(supplier, Processing::default())
     }
-    /// Like [`process`](Self::process), with a name and stores.
+    /// Like [`process`](Self::process), with a name and stores. If the processor has a store and the key may have
+    /// changed, an [exact](crate::stream::StreamsBuilder::exact) topology repartitions its input.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -322,12 +323,21 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .builder
             .borrow_mut()
             .name_or(processing.name.name(), "KSTREAM-PROCESSOR-");
-        self.add_processor(
+        self.processor_input(&name, &processing).add_processor(
             name,
             Self::new_both(),
             process_node::<K, V, K2, V2, P>(supplier),
             processing.custom(),
         )
+    }
+
+    /// Returns the input of a custom processor.
+    #[track_caller]
+    pub(super) fn processor_input(&self, name: &Arc<str>, processing: &Processing) -> Self {
+        match processing.stores.is_empty() && processing.timers.is_none() {
+            true => self.clone(),
+            false => self.exact_input(name, None, None),
+        }
     }
 
     #[track_caller]
@@ -347,7 +357,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             false => Role::Other,
         };
         let (stores, added) = processing.resolve(&mut builder);
-        let is_rekeyed = self.repartition_required;
+        let is_rekeyed = self.is_scattered();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             if is_rekeyed && !stores.is_empty() {
                 let text = format!(

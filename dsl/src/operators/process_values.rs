@@ -79,6 +79,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .borrow_mut()
             .name_or(processing.name.name(), "KSTREAM-PROCESSVALUES-");
         let factory = process_node::<K, V, K, V2, FixedKey<P>>(move || FixedKey(supplier()));
-        self.add_processor(name, self.new_value(), factory, processing.custom())
+        let input = self.processor_input(&name, &processing);
+        input.add_processor(name, input.new_value(), factory, processing.custom())
     }
 }

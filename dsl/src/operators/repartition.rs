@@ -10,7 +10,7 @@ use crate::{
     },
     topology::{
         Builder, GraphNode, InternalTopic, MergeRepartition, RepartitionRole, Role, SinkTarget, SourceTopics,
-        TopologyWriter,
+        TopologyWriter, is_always_null,
     },
 };
 
@@ -260,6 +260,51 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
         writer.added_sources.push(source.clone());
         write(&source, &[parent], writer);
         source.clone()
+    }
+}
+
+impl<K: 'static, V: 'static> KStream<K, V> {
+    /// Whether records with equal keys can be in different tasks. `repartition_required` stays set after an
+    /// [`added_repartition`], so that later operators keep their topics and generated names. The key serde tells the two
+    /// cases apart, because every key change removes it.
+    pub(super) fn is_scattered(&self) -> bool {
+        self.repartition_required && self.key_serde.is_none()
+    }
+
+    /// Returns the input of the operator `name`, which only an exact topology repartitions after a key change.
+    #[track_caller]
+    pub(super) fn exact_input(
+        &self,
+        name: &Arc<str>,
+        key: Option<&SharedSerde<K>>,
+        value: Option<&SharedSerde<V>>,
+    ) -> Self {
+        let mut builder = self.builder.borrow_mut();
+        if !builder.event_time.exact || !self.is_scattered() {
+            return self.clone();
+        }
+        let key = builder.resolve_serde(name, key, None);
+        if is_always_null(&key) {
+            return self.clone();
+        }
+        let value = builder.resolve_serde(name, value, self.value_serde.as_ref());
+        let topic = format!("{name}-by-key");
+        let add_topic = added_repartition(&mut builder, &topic, key.clone(), value);
+        let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            if let Some(parent) = parents.first() {
+                add_topic(parent.clone(), writer);
+            }
+        };
+        let source: Arc<str> = format!("{}-source", repartition_topic(&topic)).into();
+        let mut node = GraphNode::new(source.clone(), write);
+        // Keeps the optimizer from moving another repartition upstream of this one.
+        node.value_changing = true;
+        Self {
+            node: builder.add(&[self.node], node),
+            name: source,
+            key_serde: Some(key),
+            ..self.clone()
+        }
     }
 }
 

@@ -10,6 +10,9 @@ use crate::{
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Writes the records to a topic: `to("topic")`, or with options `Produced::topic(..)`.
     ///
+    /// If the key may have changed, an [exact](crate::stream::StreamsBuilder::exact) topology first repartitions the
+    /// records with the same serdes, so that those of one key stay in order.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
@@ -97,10 +100,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     fn add_sink(&self, produced: Produced<K, V>, topic_fn: Option<TopicFn<K, V>>) {
         let name = self.next_name(&produced.name, "KSTREAM-SINK-");
         let mut builder = self.builder.borrow_mut();
-        let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
         let key = builder.resolve_serde(&name, produced.key.as_ref(), self.key_serde.as_ref());
-        let value = builder.resolve_serde(&name, produced.value.as_ref(), self.value_serde.as_ref());
+        let is_internal =
+            produced.value.is_none() && self.value_serde.as_ref().is_some_and(|serde| serde.is_internal());
+        let inherited = self
+            .value_serde
+            .as_ref()
+            .filter(|_| !(is_internal && builder.event_time.exact));
+        let value = builder.resolve_serde(&name, produced.value.as_ref(), inherited);
         builder.opt_in(&name, produced.takes_history);
+        drop(builder);
+        let input = self.exact_input(&name, Some(&key), Some(&value));
+        let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
         let target = match (&topic_fn, &*produced.topic) {
             (None, _) => SinkTarget::Topic(produced.topic.clone()),
             (Some(_), "") => SinkTarget::Dynamic("topic-fn".into()),
@@ -115,13 +126,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             partitioner: produced.partitioner,
         };
         let factory = sink_factory(options);
-        let is_rekeyed = self.repartition_required;
+        let is_rekeyed = input.is_scattered();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_sink(name, target.clone(), parents, factory.clone());
+            if is_internal && !writer.event_time.exact {
+                writer.warn_about_internal_format(name);
+            }
             if let (true, SinkTarget::Topic(topic)) = (is_rekeyed, &target) {
                 writer.rekeyed_outputs.insert(topic.clone());
             }
         };
-        builder.add(&[self.node], GraphNode::new(name, write));
+        self.builder
+            .borrow_mut()
+            .add(&[input.node], GraphNode::new(name, write));
     }
 }

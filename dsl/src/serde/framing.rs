@@ -140,6 +140,9 @@ impl<T> Serde<Vec<T>> for SequenceSerde<T> {
 pub(crate) struct PairsSerde<A, B>(pub(crate) SharedSerde<A>, pub(crate) SharedSerde<B>);
 
 impl<A, B> Serde<Vec<(A, B)>> for PairsSerde<A, B> {
+    fn is_internal(&self) -> bool {
+        true
+    }
     fn serialize(&self, pairs: &Vec<(A, B)>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let mut key = Vec::new();
         for (a, b) in pairs {

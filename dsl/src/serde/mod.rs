@@ -366,6 +366,11 @@ pub trait Serde<T>: Send + Sync {
     /// from the topic, and may have to serialize stored keys before it has read the topic's first record.
     #[doc(hidden)]
     fn reads_keys_of(&self, _topic: &str) {}
+    /// Whether the format is meant only for stores and internal topics.
+    #[doc(hidden)]
+    fn is_internal(&self) -> bool {
+        false
+    }
     /// Whether this is [`json`], whose bytes depend only on the value.
     #[doc(hidden)]
     fn is_json(&self) -> bool {
@@ -386,6 +391,9 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     }
     fn is_json(&self) -> bool {
         (**self).is_json()
+    }
+    fn is_internal(&self) -> bool {
+        (**self).is_internal()
     }
     fn reads_keys_of(&self, topic: &str) {
         (**self).reads_keys_of(topic);

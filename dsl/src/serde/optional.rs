@@ -31,6 +31,9 @@ impl<T> Serde<Option<T>> for OptionSerde<T> {
     fn serialize_key(&self, key: &Option<T>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         key.as_ref().map_or(Ok(()), |key| self.0.serialize_key(key, out))
     }
+    fn is_internal(&self) -> bool {
+        self.0.is_internal()
+    }
     fn is_json(&self) -> bool {
         self.0.is_json()
     }

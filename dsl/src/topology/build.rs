@@ -114,7 +114,8 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&Topo
         if !node.removed {
             writer.site = Some(node.site);
             let repartitioned = node.write_repartitioned.as_ref();
-            let repartitioned = repartitioned.filter(|_| draft.is_some_and(|draft| can_repartition(draft, &node.name)));
+            let is_wanted = |draft| builder.event_time.exact || can_repartition(draft, &node.name);
+            let repartitioned = repartitioned.filter(|_| draft.is_some_and(is_wanted));
             let write = repartitioned.unwrap_or(&node.write);
             write(&node.name, &parent_names(builder, id), writer);
             writer.site = None;

@@ -1,12 +1,12 @@
 //! Finds the settings, stores, inputs and outputs that can give a wrong result although all records are in order.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use millstream_state::StoreKind;
 
 use crate::topology::{
     Hazard, OrderPlan, Risk, StoreBuilder, TopicRef, TopologyWriter,
     manifest::Kind,
-    node::{Node, Role, ancestors, is_internal, reachable, store_owner, timing},
+    node::{Node, Role, ancestors, is_internal, reachable, store_owner, timing, with_upstream},
 };
 
 pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
@@ -75,6 +75,30 @@ fn ranked_windows(nodes: &[Node], store: &StoreBuilder, owner: usize) -> Option<
         );
         Hazard::new(&store.spec.name, text)
     })
+}
+
+impl TopologyWriter {
+    /// Warns that a sink has inherited the serde of a ranking's store.
+    pub(crate) fn warn_about_internal_format(&mut self, sink: &Arc<str>) {
+        let Some(&index) = self.by_name.get(sink) else { return };
+        let ranks = |node: &&Node| {
+            self.stores
+                .iter()
+                .any(|store| store.settings.kind() == Kind::Ranking && node.uses(store))
+        };
+        if let Some(ranking) = with_upstream(&self.nodes, index)
+            .iter()
+            .map(|n| &self.nodes[*n])
+            .rfind(ranks)
+        {
+            let text = format!(
+                "{} writes the ranking {} in the format of its store; choose a value serde in `Produced`",
+                self.name_with_location(index),
+                ranking.name
+            );
+            self.hazards.push(Hazard::new(sink, text));
+        }
+    }
 }
 
 /// Returns a join with a global store, or else a custom processor, which can read it without declaring that.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::topology::{
     InternalTopic, TopicRef, TopologyWriter,
-    node::{ancestors, operator_parts, store_owner, topics_read},
+    node::{Role, ancestors, operator_parts, store_owner, store_users, topics_read},
 };
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
@@ -28,7 +28,11 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
         let Some(index) = store_owner(nodes, &store.spec.name) else {
             continue;
         };
-        let upstream = operator_parts(nodes, index).flat_map(|part| ancestors(nodes, part));
+        let is_custom = |n: &usize| writer.event_time.exact && matches!(nodes[*n].role, Role::Processor(_));
+        let processors = store_users(nodes, &store.spec.name).filter(is_custom);
+        let upstream = operator_parts(nodes, index)
+            .chain(processors)
+            .flat_map(|part| ancestors(nodes, part));
         let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
         let is_required = writer.keyed_operators.contains(&nodes[index].name);
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
