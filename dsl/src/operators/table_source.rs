@@ -18,7 +18,7 @@ use crate::{
         output::{Forwarder, OpenRows, Rows, RowsPlan, Scratch, ScratchCell},
         store::PutOutcome,
     },
-    topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter, node::Role},
+    topology::{Builder, GraphNode, Hazard, SourceTopics, StoreSource, TopologyWriter, node::Role},
 };
 
 type UnwrapNullable<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
@@ -197,6 +197,8 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
     }
 }
 
+const REUSED_TOPIC: &str = "a restore from its source topic would bring back rejected records; set \
+    `reuse_table_source_topics: false` in the optimizations";
 const SOURCE: &str = "KTABLE-SOURCE-";
 const TO_TABLE: &str = "KSTREAM-TOTABLE-";
 
@@ -281,6 +283,9 @@ impl StreamsBuilder {
             if stored {
                 let mut store = planned.store.clone();
                 let reuse = is_replayable && writer.config.optimizations.reuse_table_source_topics;
+                if reuse {
+                    writer.hazards.push(Hazard::if_exact(name, REUSED_TOPIC));
+                }
                 if let SourceTopics::Names(names) = &topics
                     && let Some(topic) = names.first().cloned()
                 {

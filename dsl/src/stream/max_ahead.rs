@@ -13,10 +13,16 @@ use crate::{
     window::whole_millis,
 };
 
+/// The limit of a source that sets none in an exact topology.
+const DEFAULT_LIMIT_MS: i64 = 60_000;
+/// Stands for the timestamp of a record whose extractor has failed.
+const FAILED: i64 = i64::MIN;
+
 impl<K, V> Consumed<K, V> {
     /// Rejects a record whose event time is more than `limit` ahead of the wall clock, because it would close the
     /// windows of all keys. With a custom timestamp extractor, the event time must also be at most `limit` ahead of the
-    /// record's Kafka timestamp. Default: no limit.
+    /// record's Kafka timestamp. Default: no limit, or in an [exact](super::StreamsBuilder::exact) topology one minute
+    /// ahead of the wall clock.
     ///
     /// A rejected record does not advance stream time or partition time. It goes to the deserialization handler, which
     /// fails by default, and to the dead-letter topic. A table with a limit always has its own changelog. Global tables
@@ -38,20 +44,25 @@ impl<K, V> Consumed<K, V> {
         self
     }
 
-    /// Applies [`max_ahead`](Self::max_ahead). A source without a limit is returned unchanged.
+    /// Applies [`max_ahead`](Self::max_ahead). A source without a limit runs unwrapped.
     pub(super) fn with_max_ahead_check(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
-        let Some(limit_ms) = self.max_ahead.map(whole_millis) else {
+        if self.is_global {
             return source;
-        };
+        }
+        let own_limit_ms = self.max_ahead.map(whole_millis);
         let is_custom = matches!(self.extractor, super::TimestampExtractor::Custom(_));
         Arc::new(
             move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
                 let (name, inner) = (scope.name().clone(), source.instantiate(scope)?);
+                if own_limit_ms.is_none() && !scope.context().exact_rules.bounds_timestamps {
+                    return Ok(inner);
+                }
                 Ok(Rc::new(WrappedSource(MaxAheadSource {
                     name,
                     inner,
-                    limit_ms,
-                    is_custom,
+                    limit_ms: own_limit_ms.unwrap_or(DEFAULT_LIMIT_MS),
+                    is_default: own_limit_ms.is_none(),
+                    checks_kafka_timestamp: is_custom && own_limit_ms.is_some(),
                 })))
             },
         )
@@ -81,7 +92,8 @@ struct MaxAheadSource {
     name: Arc<str>,
     inner: Rc<dyn SourcePort>,
     limit_ms: i64,
-    is_custom: bool,
+    is_default: bool,
+    checks_kafka_timestamp: bool,
 }
 
 impl SourceWrapper for MaxAheadSource {
@@ -92,10 +104,14 @@ impl SourceWrapper for MaxAheadSource {
     /// Extracts the timestamp. If it exceeds the limit, returns `!timestamp` instead, which is below -1 and so does not
     /// advance stream time. The caller passes that value to `intercept`, which inverts it again for the error message.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
-        let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
-        let wall_clock_limit = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
+        let timestamp = match self.inner.extract_timestamp(cx, raw, partition_time) {
+            Ok(timestamp) => timestamp.max(-1),
+            Err(_) if cx.exact_rules.bounds_timestamps => return Ok(FAILED),
+            Err(error) => return Err(error),
+        };
+        let wall_clock_limit = self.now_ms(cx).saturating_add(self.limit_ms);
         let mut latest = cx.restore_time_limit.get().unwrap_or(wall_clock_limit);
-        if self.is_custom && raw.timestamp >= 0 {
+        if self.checks_kafka_timestamp && raw.timestamp >= 0 {
             latest = latest.min(raw.timestamp.saturating_add(self.limit_ms));
         }
         Ok(if timestamp > latest { !timestamp } else { timestamp })
@@ -105,18 +121,39 @@ impl SourceWrapper for MaxAheadSource {
         if timestamp >= -1 {
             return self.inner.process(cx, raw, timestamp, headers);
         }
+        self.reject(cx, raw, timestamp, headers)
+    }
+}
+
+impl MaxAheadSource {
+    fn now_ms(&self, cx: &TaskContext) -> i64 {
+        let earliest = if self.is_default {
+            cx.exact_rules.earliest_now_ms.get()
+        } else {
+            0
+        };
+        cx.real_time_ms().max(earliest)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn reject(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if cx.restore_time_limit.get().is_some() {
             // A table is being restored from its source topic. The handler saw this record when it was first processed.
             return Ok(());
         }
-        let (timestamp, now) = (!timestamp, cx.real_time_ms());
+        // A task extracts timestamps ahead of processing, where no handler can run, so the failure is reproduced here.
+        let failure = (timestamp == FAILED).then(|| self.inner.extract_timestamp(cx, raw, -1).err());
+        let (timestamp, now) = (!timestamp, self.now_ms(cx));
         let message = format!(
             "the event time {timestamp} exceeds max_ahead ({} ms): the wall clock is at {now} and the Kafka timestamp is {}{}",
             self.limit_ms,
             raw.timestamp,
             unit_hint(timestamp),
         );
-        let error = ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
+        let error = failure
+            .flatten()
+            .unwrap_or_else(|| ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message));
         // The broker could reject a dead letter from the future.
         let raw = RawRecord {
             timestamp: raw.timestamp.min(now),
