@@ -1,5 +1,5 @@
 //! The error handlers and dead-letter topics that sources set for their own records.
-use std::sync::Arc;
+use std::{any::TypeId, sync::Arc};
 
 use regex_lite::Regex;
 
@@ -9,10 +9,21 @@ use super::{ErrorHandler, TopicRef};
 #[derive(Clone, Default)]
 pub struct SourceErrors {
     pub(crate) handler: Option<Arc<dyn ErrorHandler>>,
+    /// The type of the handler if it has no fields, so that all its values behave alike.
+    pub(crate) stateless_handler: Option<TypeId>,
     pub(crate) dead_letter_topic: Option<Arc<str>>,
 }
 
 impl SourceErrors {
+    /// Whether both are known to treat every failure alike.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        let is_comparable = |errors: &Self| errors.handler.is_none() || errors.stateless_handler.is_some();
+        is_comparable(self)
+            && is_comparable(other)
+            && self.stateless_handler == other.stateless_handler
+            && self.dead_letter_topic == other.dead_letter_topic
+    }
+
     pub(crate) fn is_set(&self) -> bool {
         self.handler.is_some() || self.dead_letter_topic.is_some()
     }

@@ -24,6 +24,7 @@ impl<K, V> Consumed<K, V> {
     /// ```
     #[must_use]
     pub fn on_error(mut self, handler: impl ErrorHandler + 'static) -> Self {
+        self.errors.stateless_handler = (size_of_val(&handler) == 0).then(|| std::any::Any::type_id(&handler));
         self.errors.handler = Some(Arc::new(handler));
         self
     }

@@ -182,7 +182,7 @@ fn instantiate_operator(
 
 fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironment) -> Rc<TaskContext> {
     let data = &*topology.inner;
-    let source_errors = super::source_errors::by_topic(&data.nodes, members, &environment.application_id);
+    let source_errors = super::source_errors::by_topic(data, members, &environment.application_id);
     let mut context = TaskContext::new(environment, source_errors);
     context.keeps_input_keys = members.first().is_some_and(|node| topology.keeps_input_keys(*node));
     let has_event_time_settings = data.event_time != super::EventTime::default();

@@ -1,7 +1,8 @@
 //! Decides which source's error handler and dead-letter topic apply to the records of each topic.
-use std::collections::BTreeSet;
-
-use super::node::{Node, NodeKind, parents, with_upstream};
+use super::{
+    TopologyData,
+    node::{Node, NodeKind, parents, with_upstream},
+};
 use crate::engine::{ErrorsByTopic, SourceErrors};
 
 pub(super) fn own_errors(node: &Node) -> Option<&SourceErrors> {
@@ -11,22 +12,28 @@ pub(super) fn own_errors(node: &Node) -> Option<&SourceErrors> {
     }
 }
 
-/// Returns the source whose records reach a node, if there is only one. Repartition topics are not sources.
-fn sole_source(nodes: &[Node], index: usize) -> Option<&Node> {
-    let upstream = with_upstream(nodes, index).into_iter();
-    let mut origins = BTreeSet::from_iter(upstream.filter(|n| parents(nodes, *n).is_empty()));
-    origins.pop_first().filter(|_| origins.is_empty()).map(|n| &nodes[n])
+/// Returns the settings of the only source whose records reach a node. In an exact topology there may be several sources
+/// with the same settings. Repartition topics are not sources.
+fn inherited_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> {
+    let (nodes, upstream) = (&data.nodes, with_upstream(&data.nodes, index).into_iter());
+    let mut origins = upstream
+        .filter(|n| parents(nodes, *n).is_empty())
+        .map(|n| own_errors(&nodes[n]));
+    let first = origins.next()??;
+    origins
+        .all(|other| data.event_time.exact && other.is_some_and(|other| other.is_same_as(first)))
+        .then_some(first)
 }
 
 /// Returns the error handler and dead-letter topic for each topic that the nodes in `members` read.
-pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) -> ErrorsByTopic {
-    let mut found = ErrorsByTopic::default();
+pub(super) fn by_topic(data: &TopologyData, members: &[usize], application_id: &str) -> ErrorsByTopic {
+    let (nodes, mut found) = (&data.nodes, ErrorsByTopic::default());
     if !nodes.iter().any(|node| own_errors(node).is_some()) {
         return found;
     }
     for index in members {
         for topic in nodes[*index].source_topics() {
-            let errors = sole_source(nodes, *index).and_then(own_errors);
+            let errors = inherited_errors(data, *index);
             found.add(&topic, application_id, errors.cloned().unwrap_or_default());
         }
     }
