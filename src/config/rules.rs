@@ -58,6 +58,16 @@ const RULES: &[Rule] = &[
         holds: |c| !c.move_dry_run || c.move_state_from.is_some(),
     },
     Rule {
+        setting: "processing_guarantee",
+        must: "must be exactly-once or unset with StreamsBuilder::exact()",
+        holds: |c| !c.is_exact || c.exactly_once(),
+    },
+    Rule {
+        setting: "read_committed",
+        must: "must be true or unset with StreamsBuilder::exact(), and isolation.level must not be read_uncommitted",
+        holds: |c| !c.is_exact || c.read_committed != Some(false),
+    },
+    Rule {
         setting: "commit_interval",
         must: "must be at least 1 ms",
         holds: |c| c.effective_commit_interval() >= Duration::from_millis(1),

@@ -45,8 +45,10 @@ pub struct StreamsConfig {
     pub(crate) application_id: String,
     pub(crate) bootstrap_servers: String,
     pub(crate) client_id: Option<String>,
-    pub(crate) guarantee: ProcessingGuarantee,
-    pub(crate) read_committed: bool,
+    pub(crate) guarantee: Option<ProcessingGuarantee>,
+    pub(crate) read_committed: Option<bool>,
+    /// Whether the topology comes from `StreamsBuilder::exact`, which changes the default guarantee.
+    pub(super) is_exact: bool,
     pub(crate) commit_interval: Option<Duration>,
     pub(crate) commit_when_idle: bool,
     pub(crate) stream_threads: usize,
@@ -96,8 +98,9 @@ impl StreamsConfig {
             application_id: application_id.into(),
             bootstrap_servers: String::new(),
             client_id: None,
-            guarantee: ProcessingGuarantee::default(),
-            read_committed: false,
+            guarantee: None,
+            read_committed: None,
+            is_exact: false,
             commit_interval: None,
             commit_when_idle: false,
             stream_threads: 1,
@@ -154,10 +157,11 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets the processing guarantee. Default: at-least-once.
+    /// Sets the processing guarantee. Default: at-least-once, or exactly-once for a topology of `StreamsBuilder::exact`,
+    /// which rejects the other value.
     #[doc(alias = "processing.guarantee")]
     pub fn processing_guarantee(mut self, guarantee: ProcessingGuarantee) -> Self {
-        self.guarantee = guarantee;
+        self.guarantee = Some(guarantee);
         self
     }
 
@@ -165,7 +169,7 @@ impl StreamsConfig {
     /// open transactions are awaited. Exactly-once always reads in this way. Default: `false`.
     #[doc(alias = "isolation.level")]
     pub fn read_committed(mut self, yes: bool) -> Self {
-        self.read_committed = yes;
+        self.read_committed = Some(yes);
         self
     }
 
@@ -430,23 +434,33 @@ impl StreamsConfig {
         rules::check(self, true)
     }
 
+    /// Applies the defaults that a topology implies. The settings must then be validated again.
+    pub(crate) fn adapt_to(&mut self, topology: &crate::dsl::topology::Topology) {
+        self.is_exact = topology.event_time().is_exact();
+    }
+
+    fn effective_guarantee(&self) -> ProcessingGuarantee {
+        let implied = self.is_exact.then_some(ProcessingGuarantee::ExactlyOnce);
+        self.guarantee.or(implied).unwrap_or_default()
+    }
+
     /// Returns the configured commit interval, or the default for the processing guarantee.
     pub(crate) fn effective_commit_interval(&self) -> Duration {
-        self.commit_interval.unwrap_or(match self.guarantee {
+        self.commit_interval.unwrap_or(match self.effective_guarantee() {
             ProcessingGuarantee::AtLeastOnce => Duration::from_secs(30),
             ProcessingGuarantee::ExactlyOnce => Duration::from_millis(100),
         })
     }
 
     pub(crate) fn isolation(&self) -> Isolation {
-        match self.read_committed || self.exactly_once() {
+        match self.read_committed == Some(true) || self.exactly_once() {
             true => Isolation::ReadCommitted,
             false => Isolation::ReadUncommitted,
         }
     }
 
     pub(crate) fn exactly_once(&self) -> bool {
-        self.guarantee == ProcessingGuarantee::ExactlyOnce
+        self.effective_guarantee() == ProcessingGuarantee::ExactlyOnce
     }
 }
 
@@ -456,8 +470,8 @@ impl fmt::Debug for StreamsConfig {
             .field("application_id", &self.application_id)
             .field("bootstrap_servers", &self.bootstrap_servers)
             .field("client_id", &self.client_id)
-            .field("processing_guarantee", &self.guarantee)
-            .field("read_committed", &self.read_committed)
+            .field("processing_guarantee", &self.effective_guarantee())
+            .field("read_committed", &self.read_committed.unwrap_or(self.is_exact))
             .field("commit_interval", &self.effective_commit_interval())
             .field("commit_when_idle", &self.commit_when_idle)
             .field("stream_threads", &self.stream_threads)

@@ -109,11 +109,13 @@ impl KafkaStreamsBuilder {
 
     /// Runs `work` on a thread that may block. The state directory is not open yet.
     async fn with_startup<T: Send + 'static>(
-        self,
+        mut self,
         cluster: Arc<dyn Cluster>,
         topology: Topology,
         work: impl FnOnce(Startup, &mut dyn Admin, Clock) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.config.adapt_to(&topology);
+        self.config.validate_for_given_cluster()?;
         for warning in topology.warnings().iter() {
             tracing::warn!("{warning}");
         }

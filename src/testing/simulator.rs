@@ -125,7 +125,8 @@ impl Input {
 
 impl Simulator {
     /// Creates a simulation with two instances and all faults enabled.
-    pub fn new(config: StreamsConfig, topology: Topology) -> Self {
+    pub fn new(mut config: StreamsConfig, topology: Topology) -> Self {
+        config.adapt_to(&topology);
         Self {
             plan: Plan {
                 config: Arc::new(config),
@@ -178,7 +179,8 @@ impl Simulator {
         self.roll_out(at, Version { config, topology }, kind)
     }
 
-    fn roll_out(mut self, at: Duration, version: Version, kind: RolloutKind) -> Self {
+    fn roll_out(mut self, at: Duration, mut version: Version, kind: RolloutKind) -> Self {
+        Arc::make_mut(&mut version.config).adapt_to(&version.topology);
         self.plan.rollouts.push(Rollout {
             at,
             version,
@@ -333,7 +335,7 @@ impl Simulator {
         let outputs = outputs.iter().map(|topic| (*topic).to_owned()).collect();
         self.plan.adapters = Some(Adapters { outputs, keeps_order });
         let config = Arc::make_mut(&mut self.plan.config);
-        config.read_committed = true;
+        config.read_committed = Some(true);
         Arc::make_mut(&mut config.handlers).production = Arc::new(crate::dsl::engine::LogAndContinue);
         self
     }
@@ -572,6 +574,10 @@ impl Plan {
         if let Some(topic) = self.growing.iter().find(|topic| !known(topic)) {
             return Err(format!("{topic} is to get more partitions, but there is no such topic"));
         }
-        self.config.validate_for_given_cluster().map_err(|e| e.to_string())
+        let later = self.rollouts.iter().map(|rollout| &rollout.version.config);
+        later
+            .chain([&self.config])
+            .try_for_each(|config| config.validate_for_given_cluster())
+            .map_err(|e| e.to_string())
     }
 }

@@ -140,12 +140,13 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
 }
 
 fn isolation_level(config: &mut StreamsConfig, text: &str) -> Outcome {
-    config.read_committed = text.eq_ignore_ascii_case("read_committed");
+    let is_committed = text.eq_ignore_ascii_case("read_committed");
+    config.read_committed = Some(is_committed);
     if config.exactly_once() {
         Ok(Some(
             "is not needed; exactly-once always reads committed records only".into(),
         ))
-    } else if config.read_committed || text.eq_ignore_ascii_case("read_uncommitted") {
+    } else if is_committed || text.eq_ignore_ascii_case("read_uncommitted") {
         Ok(None)
     } else {
         Err("expected read_committed or read_uncommitted".into())

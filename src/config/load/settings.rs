@@ -57,9 +57,9 @@ settings! { |c, v|
             => c.bootstrap_servers = v.list().join(",");
         /// Or `exactly_once_v2`; see [guarantees](guarantees.md).
         processing_guarantee ["processing.guarantee"] = "`at_least_once`", "at_least_once or exactly_once_v2"
-            => c.guarantee = v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
+            => c.guarantee = Some(v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
             ("exactly_once", ProcessingGuarantee::ExactlyOnce), ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
-            ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce)])?;
+            ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce)])?);
         /// Or `streams`, `classic`; see [group protocols](operations.md#group-protocols).
         group_protocol ["group.protocol"] = "`auto`", "auto, streams or classic"
             => c.group.protocol = v.one_of(&[("auto", None), ("streams", Some(GroupProtocol::Streams)),
@@ -81,7 +81,7 @@ settings! { |c, v|
         /// flushes](operations.md#slow-functions).
         transaction_timeout ["transaction.timeout.ms"] = "`10s`", DURATION => c.transaction_timeout = v.duration()?;
         /// Skips aborted input under at-least-once too. `isolation.level` and `consumer.isolation.level` also set it.
-        read_committed [] = "`false`", YES_OR_NO => c.read_committed = v.yes_or_no()?;
+        read_committed [] = "`false`", YES_OR_NO => c.read_committed = Some(v.yes_or_no()?);
         /// Wait for an empty input partition. 0 waits only for records already on the broker; -1 (`None`) never waits.
         max_task_idle ["max.task.idle.ms"] = "`0ms`",
             "a duration like 100ms or 5 s, or -1 to never wait; under max.task.idle.ms also a plain number of \

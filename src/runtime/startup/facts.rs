@@ -27,6 +27,7 @@ pub(super) enum Unknown {
     Offsets,
     Bounds(Vec<String>),
     CleanupPolicy(String),
+    UnsuitableSettings,
     Count(Counted),
     Placement,
     KeySamples,
@@ -105,6 +106,8 @@ pub(super) struct Facts {
     pub(super) bounds: (BTreeSet<String>, Bounds),
     /// Whether the `cleanup.policy` of a topic is just `compact`.
     pub(super) only_compacts: BTreeMap<String, bool>,
+    /// A sentence for each topic setting that breaks a versioned global table.
+    pub(super) unsuitable_settings: Option<Vec<String>>,
     pub(super) counted: BTreeMap<Counted, usize>,
     pub(super) placement: Option<Placement>,
     pub(super) key_samples: Option<KeySamples>,

@@ -16,21 +16,6 @@ use crate::{
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUPS_PER_LEAD_TIME: u32 = 10;
-/// Topic configs: the name, the required value, and the effect of any other value.
-const REQUIRED_TOPIC_CONFIGS: [(&str, &str, &str); 4] = [
-    ("cleanup.policy", "delete", "compaction removes earlier versions"),
-    ("retention.ms", "-1", "versions are deleted, including the one in force"),
-    (
-        "retention.bytes",
-        "-1",
-        "versions are deleted, including the one in force",
-    ),
-    (
-        "message.timestamp.type",
-        "LogAppendTime",
-        "a delayed version can take effect in the past",
-    ),
-];
 
 /// End offsets, and when they were requested.
 struct EndOffsets {
@@ -50,11 +35,10 @@ pub(super) struct Completeness {
 
 impl Completeness {
     /// Returns `None` if no global table is versioned.
-    pub(super) fn new(topology: &Topology, until: CompleteUntil, admin: &mut dyn Admin) -> Option<Self> {
+    pub(super) fn new(topology: &Topology, until: CompleteUntil) -> Option<Self> {
         let tables = topology.versioned_global_topics();
         let lead_time = tables.iter().map(|(_, lead_time)| *lead_time).min()?;
         let topics: Vec<String> = tables.iter().map(|(topic, _)| topic.to_string()).collect();
-        check_topic_configs(&topics, admin);
         Some(Self {
             topics,
             lead_time,
@@ -121,22 +105,5 @@ fn warn(error: &cluster::ClusterError) {
         "the end offsets of a versioned global table cannot be looked up, so its joins wait; retrying";
     if let Some(left_out) = log_throttle::left_out(MESSAGE) {
         tracing::warn!(%error, left_out, "{MESSAGE}");
-    }
-}
-
-/// Warns about unsuitable topic configs. Skips those that the principal is not authorized to describe.
-fn check_topic_configs(topics: &[String], admin: &mut dyn Admin) {
-    for (setting, wanted, effect) in REQUIRED_TOPIC_CONFIGS {
-        let values = admin
-            .topic_setting(topics, setting, REQUEST_TIMEOUT)
-            .unwrap_or_default();
-        for (topic, value) in topics.iter().zip(values) {
-            if let Some(value) = value.filter(|value| value != wanted) {
-                tracing::warn!(
-                    topic,
-                    "the topic of a versioned global table has {setting}={value}, so {effect}; set {setting}={wanted}"
-                );
-            }
-        }
     }
 }

@@ -216,7 +216,7 @@ impl GlobalStoreLoader {
             has_seen_end: false,
             dead_letters,
             needs_commit: false,
-            completeness: Completeness::new(&b.topology, complete_until, clients.admin.as_mut()),
+            completeness: Completeness::new(&b.topology, complete_until),
             records: 0,
             dropped: DroppedRecords::default(),
         })

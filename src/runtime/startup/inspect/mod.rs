@@ -6,6 +6,7 @@ mod placement;
 pub(super) mod protocol;
 pub(super) mod sources;
 mod survey;
+mod versioned_topics;
 
 use std::{collections::HashSet, time::Duration};
 
@@ -116,6 +117,9 @@ impl<'a> Inspector<'a> {
                 facts
                     .only_compacts
                     .insert(topic.clone(), policy == [Some("compact".to_owned())]);
+            }
+            Unknown::UnsuitableSettings => {
+                facts.unsuitable_settings = Some(versioned_topics::unsuitable_settings(session.admin, &topology)?)
             }
             Unknown::Count(what) => {
                 let count = count(session, self.topology, what).await?;

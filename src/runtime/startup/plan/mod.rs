@@ -74,9 +74,17 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         assumes_no_other_version: false,
         reads_compact_offsets: false,
         changes: Vec::new(),
-        warnings: cx.connectors.warnings().collect(),
+        warnings: Vec::new(),
         migrations: Vec::new(),
     };
+    let topic_settings = cx
+        .facts
+        .unsuitable_settings
+        .clone()
+        .ok_or(Unknown::UnsuitableSettings)?;
+    for message in cx.connectors.warnings().chain(topic_settings) {
+        plan.add_hazard(ErrorKind::Configuration, message);
+    }
     declare_existing(&mut plan.description, |topic| cx.facts.counts.get(topic).copied());
     partitioning::check_keyed_inputs(cx, &mut plan)?;
     let group_changes = group::compare(cx, &mut plan);
@@ -119,6 +127,14 @@ impl Plan {
             ErrorKind::TopologyChanged => all.after("the deployment is rejected"),
             _ => all,
         })
+    }
+
+    /// Reports a possible wrong result. It rejects an exact topology, and is a warning otherwise.
+    fn add_hazard(&mut self, kind: ErrorKind, message: String) {
+        match self.topology.event_time().is_exact() {
+            true => self.rejections.push(Error::new(kind, message)),
+            false => self.warnings.push(message),
+        }
     }
 
     fn rejects(&self, store: &str) -> bool {

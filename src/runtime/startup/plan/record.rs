@@ -3,6 +3,7 @@
 use super::{Action, Plan, review::Review, risks::input_offset_sum};
 use crate::{
     dsl::topology::manifest::{self, Retired},
+    error::ErrorKind,
     runtime::{
         io::manifests::{StoredManifest, UnrecordedManifest},
         startup::facts::{Known, has_processed},
@@ -23,7 +24,7 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
         _ if is_stateless && old.stores.is_empty() => return Ok(()),
         StoredManifest::Nothing => facts.has_members()?,
         StoredManifest::Forbidden => {
-            plan.warnings.push(format!(
+            plan.add_hazard(ErrorKind::Configuration, format!(
                 "could not read the manifest, so changed operator settings go unnoticed; grant the ACLs CREATE, READ \
                  and WRITE on the topic {}",
                 manifest::topic(&cx.config.application_id)

@@ -132,7 +132,18 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight_verdict()) {
         changes.extend(upstream_hold_change(old, new));
     }
+    changes.extend(builder_change(old, new));
     changes
+}
+
+/// The topics and stores that differ between the builders have their own verdicts.
+fn builder_change(old: &Manifest, new: &Manifest) -> Option<Change> {
+    let [before, now] = [old, new].map(|manifest| if manifest.exact { "exact" } else { "new" });
+    (before != now).then(|| Change {
+        name: "topology".to_owned(),
+        what: format!("the builder was StreamsBuilder::{before}() and is StreamsBuilder::{now}()"),
+        verdict: Verdict::Compatible,
+    })
 }
 
 /// Finds an operator whose clock shifts because another one was added, removed or changed upstream.

@@ -29,6 +29,7 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
         }
     }
     manifest.ordered = topology.event_time().ordering_slack().is_some();
+    manifest.exact = data.event_time.exact;
     let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
     manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
     manifest

@@ -35,6 +35,9 @@ pub struct Manifest {
     /// Whether the topology has `EventTime::ordered`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
+    /// Whether the topology was built with `StreamsBuilder::exact`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact: bool,
     /// Whether every instance reads compact offset metadata. It is never set while a release without manifests may run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_compact_offsets: bool,
@@ -145,6 +148,7 @@ impl Manifest {
         self.stores == other.stores
             && self.repartition_topics == other.repartition_topics
             && self.history == other.history
+            && self.exact == other.exact
     }
 
     /// Returns the changelogs and repartition topics in use.
