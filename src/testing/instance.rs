@@ -95,6 +95,14 @@ pub(super) enum StepOutcome {
 }
 
 impl Instance {
+    /// An exact topology compares timestamps with the wall clock, so it needs a clock that is right within a minute.
+    fn clock_error_ms(&self) -> i64 {
+        match self.topology.event_time().is_exact() {
+            true => self.skew_ms % 30_000,
+            false => self.skew_ms,
+        }
+    }
+
     pub(super) fn new(
         index: usize,
         version: Version,
@@ -193,7 +201,7 @@ impl Instance {
             Lifecycle::Down => ("start", 0, self.begin(now_us, plan).map(|()| StepOutcome::Continued)),
             Lifecycle::Starting(_) => ("check", 0, self.check(now_us).map(|()| StepOutcome::Continued)),
             Lifecycle::Up(machines) => {
-                let now = local_time(now_us, machines.started_us, self.skew_ms);
+                let now = local_time(now_us, machines.started_us, self.clock_error_ms());
                 let stepped = machines.step(nth_ready, now, now_us);
                 if !matches!(stepped.1, StepOutcome::Continued) {
                     self.go_down();
@@ -218,7 +226,7 @@ impl Instance {
         };
         let (startup, executor) = self.startup(&version, Arc::new(self.cluster.clone()), now_us, plan)?;
         let mut admin = self.cluster.admin(&client_id(config))?;
-        let now = Rc::new(Cell::new(local_time(now_us, now_us, self.skew_ms)));
+        let now = Rc::new(Cell::new(local_time(now_us, now_us, self.clock_error_ms())));
         self.lifecycle = Lifecycle::Starting(Box::new(Starting {
             now: now.clone(),
             steps: Steps::new(
@@ -267,7 +275,9 @@ impl Instance {
         let Lifecycle::Starting(mut starting) = std::mem::replace(&mut self.lifecycle, Lifecycle::Down) else {
             return Ok(());
         };
-        starting.now.set(local_time(now_us, starting.started_us, self.skew_ms));
+        starting
+            .now
+            .set(local_time(now_us, starting.started_us, self.clock_error_ms()));
         starting.executor.step(starting.now.get(), starting.started_us);
         self.lifecycle = match starting.steps.step()? {
             ControlFlow::Continue(pause) => {
@@ -333,7 +343,7 @@ impl Instance {
     }
 
     pub(super) fn queries(&self, now_us: u64) -> Option<Arc<Queries>> {
-        let wall_ms = local_time(now_us, 0, self.skew_ms).wall_ms;
+        let wall_ms = local_time(now_us, 0, self.clock_error_ms()).wall_ms;
         let blueprint = &self.machines()?.assembly.blueprint;
         Some(Arc::new(Queries::new(blueprint, None, move || wall_ms)))
     }

@@ -26,7 +26,7 @@ pub struct Faults {
     pub cut_offs: bool,
     /// Coordinators and leaders move, so requests are temporarily rejected.
     pub moves: bool,
-    /// The wall clock of an instance jumps by up to an hour in either direction.
+    /// The wall clock of an instance jumps by up to an hour in either direction, or by 30 s with an exact topology.
     pub clock_jumps: bool,
     /// All instances pause while time advances, so sessions and transactions expire.
     pub leaps: bool,
