@@ -1,0 +1,4 @@
+//! Topologies of `StreamsBuilder::exact()`.
+
+mod implied;
+mod refusals;
