@@ -197,11 +197,12 @@ impl Instance {
         now_us: u64,
         plan: &Plan,
     ) -> (&'static str, usize, Result<StepOutcome>) {
+        let clock_error_ms = self.clock_error_ms();
         match &mut self.lifecycle {
             Lifecycle::Down => ("start", 0, self.begin(now_us, plan).map(|()| StepOutcome::Continued)),
             Lifecycle::Starting(_) => ("check", 0, self.check(now_us).map(|()| StepOutcome::Continued)),
             Lifecycle::Up(machines) => {
-                let now = local_time(now_us, machines.started_us, self.clock_error_ms());
+                let now = local_time(now_us, machines.started_us, clock_error_ms);
                 let stepped = machines.step(nth_ready, now, now_us);
                 if !matches!(stepped.1, StepOutcome::Continued) {
                     self.go_down();

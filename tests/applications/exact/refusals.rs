@@ -158,7 +158,7 @@ fn undefined_updates_are_refused_only_where_they_matter() {
     let joined = |b: &StreamsBuilder| {
         let shops = b.table::<i64, i64>("shops");
         b.table::<String, i64>("in")
-            .join_foreign(&shops, |shop: &i64| Some(*shop), |a, b| a + b)
+            .join_on(&shops, |shop: &i64| Some(*shop), |a, b| a + b)
             .to_stream()
     };
     exact(|b| joined(b).to("out"));
