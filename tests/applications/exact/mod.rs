@@ -1,4 +1,4 @@
 //! Topologies of `StreamsBuilder::exact()`.
 
 mod implied;
-mod refusals;
+mod rejections;
