@@ -15,7 +15,7 @@ pub(crate) struct ExactRules {
 
 /// Returns an error that no handler can skip, because the program is at fault and not the record.
 #[cold]
-pub(crate) fn refusal(node: &Arc<str>, message: String) -> Box<ProcessError> {
+pub(crate) fn rejection(node: &Arc<str>, message: String) -> Box<ProcessError> {
     let mut error = ProcessError::new(ProcessErrorKind::InvalidArgument, node, message);
     error.handler_state = HandlerState::Handled;
     error

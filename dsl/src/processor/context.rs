@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 use crate::{
     engine::{
         BoxError, Cancellable, ProcessError, ProcessErrorKind, PunctuationType, Record, TaskContext,
-        exact::refusal,
+        exact::rejection,
         receiver::{deliver, forward_to_all},
     },
     store::Handle,
@@ -365,7 +365,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
         if is_refused {
             let text = "punctuations depend on partitions, speed and restarts; use `set_timer` with `At::StreamTime`";
             let message = CallSite::caller().append_location(risk.offer(text));
-            return Err(ForwardError::new(refusal(&self.node.name, message)));
+            return Err(ForwardError::new(rejection(&self.node.name, message)));
         }
         let id = self.node.next_schedule.get();
         self.node.next_schedule.set(id + 1);

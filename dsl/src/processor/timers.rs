@@ -11,7 +11,7 @@ use super::{At, FixedKeyContext, FixedKeyRecord, ForwardError, ProcessorContext}
 use crate::{
     engine::{
         NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, TaskContext, deadlines::Expiry,
-        exact::refusal,
+        exact::rejection,
     },
     serde::{SharedSerde, write_key},
     store::{
@@ -129,7 +129,7 @@ impl<K: 'static> Timers<K> {
             }
             (Some(At::WallClock(_)), _) if self.refuses_wall_clock => {
                 let text = "a timer follows the wall clock, so results differ on a backlog; set it by event time";
-                return Err(refusal(&self.node, Risk::WallClock.offer(text)));
+                return Err(rejection(&self.node, Risk::WallClock.offer(text)));
             }
             _ => return Ok(()),
         };

@@ -30,7 +30,7 @@ pub enum Risk {
 }
 
 impl Risk {
-    /// Appends the code that accepts this risk to the text of a refusal.
+    /// Appends the code that accepts this risk to the text of a rejection.
     pub(crate) fn offer(self, text: &str) -> String {
         format!("{text}; to run it as it is, add `builder.accept(Risk::{self:?});`")
     }

@@ -1,4 +1,4 @@
-//! What `exact()` refuses. Each refusal has the user's line, and its advice works.
+//! What `exact()` refuses. Each rejection has the user's line, and its advice works.
 use millstream::{dsl::topology::Risk, prelude::*};
 
 use super::implied::exact;
@@ -221,7 +221,7 @@ impl Processor<String, i64, String, i64> for Punctuated {
 }
 
 #[test]
-fn no_handler_skips_the_refusal_of_a_punctuation_or_a_wall_clock_timer() {
+fn no_handler_skips_the_rejection_of_a_punctuation_or_a_wall_clock_timer() {
     let check = |risk: Risk, define: fn(KStream<String, i64>) -> KStream<String, i64>| {
         let [refused, accepted] = [Risk::Slack, risk].map(|accepted| {
             let topology = exact(|b| {
