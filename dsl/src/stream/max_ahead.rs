@@ -15,8 +15,6 @@ use crate::{
 
 /// The limit of a source that sets none in an exact topology.
 const DEFAULT_LIMIT_MS: i64 = 60_000;
-/// Stands for the timestamp of a record whose extractor has failed.
-const FAILED: i64 = i64::MIN;
 
 impl<K, V> Consumed<K, V> {
     /// Rejects a record whose event time is more than `limit` ahead of the wall clock, because it would close the
@@ -104,11 +102,7 @@ impl SourceWrapper for MaxAheadSource {
     /// Extracts the timestamp. If it exceeds the limit, returns `!timestamp` instead, which is below -1 and so does not
     /// advance stream time. The caller passes that value to `intercept`, which inverts it again for the error message.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
-        let timestamp = match self.inner.extract_timestamp(cx, raw, partition_time) {
-            Ok(timestamp) => timestamp.max(-1),
-            Err(_) if cx.exact_rules.bounds_timestamps => return Ok(FAILED),
-            Err(error) => return Err(error),
-        };
+        let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let wall_clock_limit = self.now_ms(cx).saturating_add(self.limit_ms);
         let mut latest = cx.restore_time_limit.get().unwrap_or(wall_clock_limit);
         if self.checks_kafka_timestamp && raw.timestamp >= 0 {
@@ -142,8 +136,6 @@ impl MaxAheadSource {
             // A table is being restored from its source topic. The handler saw this record when it was first processed.
             return Ok(());
         }
-        // A task extracts timestamps ahead of processing, where no handler can run, so the failure is reproduced here.
-        let failure = (timestamp == FAILED).then(|| self.inner.extract_timestamp(cx, raw, -1).err());
         let (timestamp, now) = (!timestamp, self.now_ms(cx));
         let message = format!(
             "the event time {timestamp} exceeds max_ahead ({} ms): the wall clock is at {now} and the Kafka timestamp is {}{}",
@@ -151,9 +143,7 @@ impl MaxAheadSource {
             raw.timestamp,
             unit_hint(timestamp),
         );
-        let error = failure
-            .flatten()
-            .unwrap_or_else(|| ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message));
+        let error = ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
         // The broker could reject a dead letter from the future.
         let raw = RawRecord {
             timestamp: raw.timestamp.min(now),

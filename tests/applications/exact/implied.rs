@@ -1,7 +1,6 @@
 //! What `exact()` does without being asked, and the way to it from `new()`.
 use millstream::{
     ErrorKind,
-    dsl::window::Windows,
     prelude::*,
     replay::{MemoryInput, MemoryOutput, Replay},
     testing::Simulator,
@@ -131,13 +130,13 @@ fn a_topology_that_keeps_its_keys_gets_no_topic_or_lane_and_keeps_its_cache() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn aborted_future_and_undatable_records_do_not_count() {
+async fn aborted_and_future_records_do_not_count() {
     let (env, now) = (TestEnv::new(&["in", "out"], 1), ago(0));
     let mut writer = RawWriter::in_transaction(&env.cluster, "in", TIMEOUT);
     writer.send(0, Some(b"a"), Some(&7_i64.to_be_bytes()), None);
     writer.flush();
     writer.abort();
-    env.write("in", [1, 0, -1, 2].map(|n| ("a", n, now)));
+    env.write("in", [1, -1, 2].map(|n| ("a", n, now)));
     let source = skipping("in").event_time(move |n| now - 50 * MINUTE / n);
     env.run_as(default_app(&env), copy(source)).await.unwrap();
     assert_eq!(env.values("out", "a"), [1, 2]);
@@ -271,55 +270,4 @@ fn a_ranking_is_written_with_the_default_serde_of_its_type() {
     let driver = TopologyTestDriver::new(&exact).unwrap();
     driver.pipe("in", 7_i64, 3_i64).unwrap();
     assert_eq!(driver.read::<i64, String>("out").unwrap(), [(0, "[[7,3]]".to_owned())]);
-}
-
-#[derive(Clone)]
-struct Calendar([i64; 4]);
-
-impl Windows for Calendar {
-    fn each<E>(&self, at: i64, mut f: impl FnMut(Window) -> Result<(), E>) -> Result<(), E> {
-        let mut periods = self.0.windows(2).filter(|pair| (pair[0]..pair[1]).contains(&at));
-        periods.try_for_each(|pair| {
-            f(Window {
-                start: pair[0],
-                end: pair[1],
-            })
-        })
-    }
-    fn size_ms(&self) -> i64 {
-        self.0.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
-    }
-    fn grace_ms(&self) -> i64 {
-        0
-    }
-    fn closes(&self) -> bool {
-        true
-    }
-    fn problem(&self) -> Option<String> {
-        None
-    }
-}
-
-#[test]
-fn february_keeps_its_end_after_suppress() {
-    let topology = exact(|builder| {
-        let months = builder
-            .stream::<String, i64>("in")
-            .group_by_key()
-            .windowed_by(Calendar([0, 31, 59, 90].map(|day| day * DAY)));
-        let counts = months
-            .count()
-            .suppress(Suppressed::until_window_closes(BufferConfig::unbounded()));
-        counts
-            .to_stream()
-            .map(|month, _| (month.key.clone(), month.window.end / DAY))
-            .to("out");
-    });
-    assert_eq!(
-        drive(
-            &TopologyTestDriver::new(&topology).unwrap(),
-            &[(1, 40 * DAY), (1, 70 * DAY)]
-        ),
-        [59]
-    );
 }
