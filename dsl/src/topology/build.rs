@@ -11,6 +11,9 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
         config: builder.config.clone(),
         event_time: builder.event_time,
+        hazards: builder.hazards.clone(),
+        accepted: builder.accepted.clone(),
+        sites: [("event_time".into(), builder.event_time_site)].into(),
         history: builder.history.clone(),
         wrapper: builder.wrapper.clone(),
         source_aliases: builder.source_aliases.clone(),
@@ -111,7 +114,8 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&Topo
         if !node.removed {
             writer.site = Some(node.site);
             let repartitioned = node.write_repartitioned.as_ref();
-            let repartitioned = repartitioned.filter(|_| draft.is_some_and(|draft| can_repartition(draft, &node.name)));
+            let is_wanted = |draft| builder.event_time.exact || can_repartition(draft, &node.name);
+            let repartitioned = repartitioned.filter(|_| draft.is_some_and(is_wanted));
             let write = repartitioned.unwrap_or(&node.write);
             write(&node.name, &parent_names(builder, id), writer);
             writer.site = None;

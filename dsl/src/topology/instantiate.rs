@@ -182,12 +182,16 @@ fn instantiate_operator(
 
 fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironment) -> Rc<TaskContext> {
     let data = &*topology.inner;
-    let source_errors = super::source_errors::by_topic(&data.nodes, members, &environment.application_id);
+    let source_errors = super::source_errors::by_topic(data, members, &environment.application_id);
     let mut context = TaskContext::new(environment, source_errors);
     context.keeps_input_keys = members.first().is_some_and(|node| topology.keeps_input_keys(*node));
     let has_event_time_settings = data.event_time != super::EventTime::default();
     context.time.has_event_time_settings.set(has_event_time_settings);
     context.time.emits_promptly.set(has_event_time_settings);
+    let refuses = |risk| data.event_time.exact && !data.accepted.contains(&risk);
+    context.exact_rules.bounds_timestamps = data.event_time.exact;
+    context.exact_rules.refuses_wall_clock = refuses(super::Risk::WallClock);
+    context.exact_rules.refuses_punctuations = refuses(super::Risk::Punctuation);
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);
     context.poll.delayed_nodes = super::holding::delayed_nodes(&data.nodes);

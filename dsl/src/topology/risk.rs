@@ -1,0 +1,37 @@
+//! The named exceptions to the contract of an exact topology.
+
+/// A way in which results can differ from those of the sequential program.
+///
+/// [`StreamsBuilder::exact`](crate::stream::StreamsBuilder::exact) refuses a topology that has one, unless you
+/// [accept](crate::stream::StreamsBuilder::accept) it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Risk {
+    /// Records can be out of order by the [slack](super::EventTime::slack).
+    Slack,
+    /// The order of async results depends on the latency of their calls.
+    Reordering,
+    /// An input meets records derived from itself in an undefined order, or the topology reads a topic that it writes.
+    Feedback,
+    /// A record sees a global table or store as it is at the time of processing.
+    UnversionedGlobalTable,
+    /// Punctuations, timers, a TTL or the timestamps of a source follow the wall clock.
+    WallClock,
+    /// An operator depends on intermediate updates that are not defined, as after a foreign-key join or a record cache.
+    IntermediateResults,
+    /// A stream-time punctuation follows the records of its own task, and starts again with that task.
+    Punctuation,
+    /// Several calls of `to` write one topic, so the records of a key can arrive in any order.
+    OutputOrder,
+    /// A store loses rows, because it has no changelog or evicts them.
+    LostState,
+    /// An operator does not get the history of a warm start.
+    MissingHistory,
+}
+
+impl Risk {
+    /// Appends the code that accepts this risk to the text of a rejection.
+    pub(crate) fn offer(self, text: &str) -> String {
+        format!("{text}; to run it as it is, add `builder.accept(Risk::{self:?});`")
+    }
+}
