@@ -199,10 +199,12 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     ) -> KTable<Windowed<K>, A> {
         let WindowPlan { key, value, .. } = self.planned.plan;
         let WindowExtent { size_ms, sessions, .. } = self.window_kind.extent();
-        let key_serde: SharedSerde<Windowed<K>> = if sessions {
-            Arc::new(SessionWindowedSerde::new(key.clone()))
-        } else {
-            Arc::new(TimeWindowedSerde::new(key.clone(), size_ms))
+        let key_serde: SharedSerde<Windowed<K>> = match &*self.window_kind {
+            WindowKind::Session(..) => Arc::new(SessionWindowedSerde::new(key.clone())),
+            WindowKind::Time(TimeWindowKind::Aligned(windows)) => {
+                Arc::new(TimeWindowedSerde::of_windows(key.clone(), windows))
+            }
+            WindowKind::Time(TimeWindowKind::Sliding(_)) => Arc::new(TimeWindowedSerde::new(key.clone(), size_ms)),
         };
         let view = WindowStoredView {
             store: self.store,

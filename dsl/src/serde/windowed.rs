@@ -1,6 +1,6 @@
 //! Windowed keys as Kafka Streams writes them to user topics.
 use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
-use crate::window::{Window, Windowed};
+use crate::window::{Alignment, SharedWindows, Window, Windowed};
 
 /// A serde for keys with time windows. It writes the inner key, followed by the window start as 8 bytes. The window end
 /// is not written, so the serde needs the window size to compute it. Kafka Streams: `TimeWindowedSerializer`.
@@ -8,6 +8,8 @@ use crate::window::{Window, Windowed};
 pub struct TimeWindowedSerde<K> {
     inner: SharedSerde<K>,
     size_ms: i64,
+    /// Set for custom windows, whose lengths can vary.
+    custom: Option<SharedWindows>,
 }
 impl<K> TimeWindowedSerde<K> {
     /// Creates a serde for keys with windows of `size_ms` milliseconds.
@@ -28,7 +30,23 @@ impl<K> TimeWindowedSerde<K> {
         Self {
             inner: inner.into_serde(),
             size_ms,
+            custom: None,
         }
+    }
+
+    pub(crate) fn of_windows(inner: SharedSerde<K>, windows: &SharedWindows) -> Self {
+        Self {
+            inner,
+            size_ms: windows.size_ms(),
+            custom: (windows.alignment() == Alignment::Custom).then(|| windows.clone()),
+        }
+    }
+
+    fn split_window<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], Window), SerdeError> {
+        let (key, start) = split_time(bytes)?;
+        let end = start.checked_add(self.size_ms).unwrap_or(i64::MAX);
+        let custom = self.custom.as_ref().and_then(|windows| windows.starting_at(start));
+        Ok((key, custom.unwrap_or(Window { start, end })))
     }
 }
 impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
@@ -64,13 +82,13 @@ impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
         context: &SerdeContext<'_>,
         value: &mut Option<Windowed<K>>,
     ) -> Result<(), SerdeError> {
-        read_windowed(&self.inner, split_window(bytes, self.size_ms)?, context, value)
+        read_windowed(&self.inner, self.split_window(bytes)?, context, value)
     }
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         Some(split_time(bytes).ok()?.0)
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<Windowed<K>, SerdeError> {
-        let (key, window) = split_window(bytes, self.size_ms)?;
+        let (key, window) = self.split_window(bytes)?;
         self.inner.deserialize(key).map(|key| Windowed { key, window })
     }
 }
@@ -159,12 +177,6 @@ fn read_windowed<K>(
     serde.deserialize_at(bytes, context, &mut key)?;
     *value = key.map(|key| Windowed { key, window });
     Ok(())
-}
-
-fn split_window(bytes: &[u8], size_ms: i64) -> Result<(&[u8], Window), SerdeError> {
-    let (key, start) = split_time(bytes)?;
-    let end = start.checked_add(size_ms).unwrap_or(i64::MAX);
-    Ok((key, Window { start, end }))
 }
 
 fn split_session(bytes: &[u8]) -> Result<(&[u8], Window), SerdeError> {
