@@ -76,6 +76,8 @@ impl StreamsBuilder {
         let materialized = materialized.into().caching(false).logging(false);
         let (mut consumed, lead_ms) = (consumed.into(), whole_millis(lead_time));
         consumed.is_global = true;
+        // `EffectiveTimeSource` passes them to the handler itself.
+        consumed.routes_extractor_panics = Some(false);
         let mut builder = self.inner.borrow_mut();
         let mut table = TopicTable::new(&mut builder, &consumed, &materialized);
         if lead_time < MIN_LEAD_TIME {

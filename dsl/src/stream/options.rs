@@ -79,6 +79,8 @@ pub struct Consumed<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
+    /// Whether a panic of the extractor goes to a handler. See `extractor_panics.rs` for the default.
+    pub(crate) routes_extractor_panics: Option<bool>,
     pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) errors: SourceErrors,
     pub(crate) cut_over: Option<i64>,
@@ -96,6 +98,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             key: None,
             value: None,
             extractor: TimestampExtractor::default(),
+            routes_extractor_panics: None,
             max_ahead: None,
             errors: SourceErrors::default(),
             cut_over: None,
@@ -187,7 +190,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// assert!(builder.build().is_ok());
     /// ```
     #[must_use]
-    pub fn event_time(self, time_ms: impl Fn(&V) -> i64 + Send + Sync + 'static) -> Self {
+    pub fn event_time(mut self, time_ms: impl Fn(&V) -> i64 + Send + Sync + 'static) -> Self {
+        self.routes_extractor_panics = Some(true);
         self.timestamps(TimestampExtractor::<K, V>::custom(move |record| time_ms(record.value)))
     }
     /// Sets where to start if there is no committed offset. Default: the configured policy, or else earliest.
