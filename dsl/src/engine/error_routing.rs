@@ -4,12 +4,15 @@ use std::{error::Error as _, sync::Arc};
 use millstream_state::{Headers, RecordContext, StateError};
 
 use super::{
-    DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, ProcessError, ProcessErrorKind, ProcessResult,
-    RawRecord, Response, TaskContext,
+    Change, DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, ProcessError, ProcessErrorKind,
+    ProcessResult, RawRecord, Response, TaskContext,
     effects::DeadLetter,
     error::{HandlerState, with_causes},
 };
 use crate::serde::SerdeError;
+
+/// `Ok(None)`, in the type of the function that has failed.
+type NoRow<T> = Result<Option<T>, Box<ProcessError>>;
 
 pub(super) struct ErrorRouting {
     handlers: Arc<Handlers>,
@@ -47,6 +50,10 @@ impl TaskContext {
     pub(crate) fn errors_stop_task(&self) -> bool {
         self.errors.always_fail && !self.headers_may_change() && !self.has_wrappers()
     }
+    /// Whether a handler may skip a failed record.
+    pub(crate) fn may_skip(&self) -> bool {
+        !self.errors.always_fail
+    }
     /// Reports an error in a record cache entry. It is attributed to `record`, the entry's last update. The task stops.
     #[cold]
     pub(crate) fn failed_at(&self, record: &RecordContext, mut error: Box<ProcessError>) -> Box<ProcessError> {
@@ -82,6 +89,23 @@ impl TaskContext {
             return Err(error);
         }
         self.processing_failed(error, timestamp, headers)
+    }
+    /// Handles the failure of a table function on a new row. If the handler skips it, the row has no result, so the
+    /// caller retracts the result of its predecessor.
+    #[cold]
+    pub(crate) fn new_row_failed<K, V, T>(&self, error: Box<ProcessError>, change: &Change<'_, K, V>) -> NoRow<T> {
+        self.operator_failed(error, change.timestamp, change.headers)
+            .map(|()| None)
+    }
+    /// Handles the failure of a table function on a stored row. The handler has skipped that failure when the row was
+    /// new, so the row has no result. If no handler skips, the function must have changed, and the error stands.
+    #[cold]
+    pub(crate) fn stored_row_failed<T>(&self, error: Box<ProcessError>) -> NoRow<T> {
+        if is_function_failure(&error) && self.may_skip() {
+            Ok(None)
+        } else {
+            Err(error)
+        }
     }
     /// Calls the processing handler for a failed record. Returns `Ok` if the handler skips the record. The record is
     /// then counted as dropped, and the caller continues with the next record.
@@ -201,6 +225,10 @@ impl TaskContext {
     pub fn store_failed(&self, node: &Arc<str>, error: StateError) -> Box<ProcessError> {
         ProcessError::caused(ProcessErrorKind::Store, node, error)
     }
+}
+
+fn is_function_failure(error: &ProcessError) -> bool {
+    matches!(error.kind, ProcessErrorKind::UserFunction | ProcessErrorKind::Panic) && !is_serde_unavailable(error)
 }
 
 fn is_rejected_update(error: &ProcessError) -> bool {

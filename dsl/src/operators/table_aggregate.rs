@@ -1,7 +1,7 @@
 //! One result per group of a table: `count`, `reduce` and `aggregate` with an adder and a subtractor.
 //!
 //! The old value is subtracted first, then the new one is added. The result has the highest timestamp of its updates.
-use std::{rc::Rc, sync::Arc};
+use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port},
@@ -14,6 +14,8 @@ use super::{
     fold::FoldResult,
     updated::{AggregateUpdate, forward},
 };
+
+const REMEDY: &str = "correct the cause, or reject such rows earlier, with `try_group_by_with`";
 
 /// Computes the new result from a key, a value and the current result, if any. Returning `None` deletes the row.
 pub(crate) type FoldFunction<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A>, BoxError> + Send + Sync>;
@@ -41,6 +43,7 @@ struct TableAggregate<K, V, A> {
     rows: Rows<K, A>,
     output: Rc<Forwarder<K, A>>,
     scratch: ScratchCell,
+    has_warned: Cell<bool>,
 }
 
 pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
@@ -57,11 +60,26 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
             rows,
             output,
             scratch: ScratchCell::default(),
+            has_warned: Cell::new(false),
         }))
     })
 }
 
 impl<K, V, A> TableAggregate<K, V, A> {
+    /// A skipped update cannot be repaired: the group does not know its rows, so it would later subtract a value that
+    /// it has never added.
+    #[cold]
+    fn failed(&self, cx: &TaskContext, error: Box<ProcessError>) -> Box<ProcessError> {
+        if cx.may_skip() && !self.has_warned.replace(true) {
+            tracing::warn!(
+                task = cx.task_id(),
+                store = self.rows.store.name(),
+                "an update of a table aggregation has failed, and its group stays wrong if the handler skips it; {REMEDY}"
+            );
+        }
+        error
+    }
+
     fn update<'a>(
         &self,
         cx: &TaskContext,
@@ -109,7 +127,9 @@ impl<K, V, A> TableAggregate<K, V, A> {
 impl<K, V, A: 'static> Receiver<K, GroupedChange<V>> for TableAggregate<K, V, A> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, GroupedChange<V>>) -> ProcessResult {
         let mut scratch = self.scratch.take();
-        let outcome = self.update(cx, &record, &mut scratch);
+        let outcome = self
+            .update(cx, &record, &mut scratch)
+            .map_err(|error| self.failed(cx, error));
         let result = forward(cx, &record, (&self.rows, &self.output), outcome);
         self.scratch.replace(scratch);
         result

@@ -40,8 +40,12 @@ impl<K: 'static, V: 'static> TableFilter<K, V> {
             .then_some(value))
     }
     fn update(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let new = self.passing_value(cx, change.key, change.new)?;
-        let old = self.passing_value(cx, change.key, change.old.filter(|_| self.output.needs_old_value()))?;
+        let new = self
+            .passing_value(cx, change.key, change.new)
+            .or_else(|error| cx.new_row_failed(error, &change))?;
+        let old = self
+            .passing_value(cx, change.key, change.old.filter(|_| self.output.needs_old_value()))
+            .or_else(|error| cx.stored_row_failed(error))?;
         self.output.emit(cx, change.with_values(new, old), self.old)
     }
 }

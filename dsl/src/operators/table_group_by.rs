@@ -70,8 +70,12 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
         change: &Change<'_, K, V>,
         keys: &mut KeyPair,
     ) -> Result<[Option<Regrouped<K2, V2>>; 2], Box<ProcessError>> {
-        let new = self.select(cx, change.key, change.new)?;
-        let old = self.select(cx, change.key, change.old)?;
+        let new = self
+            .select(cx, change.key, change.new)
+            .or_else(|error| cx.new_row_failed(error, change))?;
+        let old = self
+            .select(cx, change.key, change.old)
+            .or_else(|error| cx.stored_row_failed(error))?;
         keys.clear();
         let (new, old) = match (new, old) {
             (Some((key, new)), Some((old_key, old))) if self.combines_changes => {

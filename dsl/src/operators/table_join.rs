@@ -94,9 +94,12 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
             .as_ref()
             .map_or(change.timestamp, |(_, other)| change.timestamp.max(*other));
         let other = other.as_ref().map(|(value, _)| value);
-        let new = self.value(cx, change.new, other)?;
+        let new = self
+            .value(cx, change.new, other)
+            .or_else(|error| cx.new_row_failed(error, change))?;
         let old = if self.send_old {
-            self.value(cx, change.old, other)?
+            self.value(cx, change.old, other)
+                .or_else(|error| cx.stored_row_failed(error))?
         } else {
             None
         };
@@ -164,8 +167,8 @@ impl<K, V, VO, VR> ValueGetter<K, VR> for JoinGetter<K, V, VO, VR> {
         let timestamp = left.as_ref().map(|row| row.1).max(right.as_ref().map(|row| row.1));
         let joined = cx.try_call(&self.node, || {
             (self.joiner)(left.as_ref().map(|(v, _)| v), right.as_ref().map(|(v, _)| v))
-        })?;
-        Ok(joined.zip(timestamp))
+        });
+        Ok(joined.or_else(|error| cx.stored_row_failed(error))?.zip(timestamp))
     }
 }
 

@@ -71,9 +71,20 @@ struct TableMapValues<K, V, V2> {
 impl<K: 'static, V: 'static, V2: 'static> TableMapValues<K, V, V2> {
     fn update(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         let origin = (change.timestamp, change.headers);
-        let new = self.mapping.map(cx, change.key, change.new, origin)?;
+        let new = match self.mapping.map(cx, change.key, change.new, origin) {
+            Ok(new) => new,
+            // As in Kafka Streams, a skipped update has no output if no operator knows of an earlier result.
+            Err(error)
+                if change.old.is_none() && !self.output.is_stored() && !cx.time.has_event_time_settings.get() =>
+            {
+                return Err(error);
+            }
+            Err(error) => cx.new_row_failed(error, &change)?,
+        };
         let old = if self.output.needs_old_value() {
-            self.mapping.map(cx, change.key, change.old, origin)?
+            self.mapping
+                .map(cx, change.key, change.old, origin)
+                .or_else(|error| cx.stored_row_failed(error))?
         } else {
             None
         };

@@ -60,7 +60,7 @@ where
 {
     fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V2>, Box<ProcessError>> {
         let row = self.parent.get(cx, key, key_bytes)?;
-        (self.derive)(cx, key, row)
+        (self.derive)(cx, key, row).or_else(|error| cx.stored_row_failed(error))
     }
     fn get_as_of(
         &self,

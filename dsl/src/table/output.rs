@@ -473,6 +473,10 @@ impl<K: 'static, V: 'static> Output<K, V> {
         })
     }
 
+    pub(crate) fn is_stored(&self) -> bool {
+        self.rows.is_some()
+    }
+
     /// Whether the operator must compute the old value from its input, because there is no store to read it from.
     pub(crate) fn needs_old_value(&self) -> bool {
         self.send_old && self.rows.is_none()

@@ -53,9 +53,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         response_key: Option<&[u8]>,
     ) -> Result<bool, Box<ProcessError>> {
         // A failure of the extractor is reported when the row subscribes.
-        let Ok(current) = cx.try_call(&self.node, || (self.extractor)(key, row)) else {
-            return Ok(false);
-        };
+        let current = cx.try_call(&self.node, || (self.extractor)(key, row)).unwrap_or(None);
         match (current.filter(|key| !self.foreign_key.is_null(key)), response_key) {
             (Some(current), Some(response_key)) => {
                 let response_key = self
@@ -112,9 +110,16 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
             let value = self.foreign.deserialize(foreign);
             Some(value.map_err(|e| faults::read(&self.node, e))?)
         };
+        // A row whose extractor has failed counts as absent, also in a left join.
+        let is_skipped =
+            |row: &V| cx.may_skip() && cx.try_call(&self.node, || (self.extractor)(record.key, row)).is_err();
         match &row {
-            Some(row) if self.is_left_join || foreign.is_some() => cx
+            Some(row) if foreign.is_some() || (self.is_left_join && !is_skipped(row)) => cx
                 .try_call(&self.node, || (self.joiner)(row, foreign.as_ref()))
+                .or_else(|error| {
+                    cx.operator_failed(error, record.timestamp, record.headers)
+                        .map(|()| None)
+                })
                 .map(Some),
             _ => Ok(Some(None)),
         }

@@ -44,14 +44,17 @@ pub(super) struct Scratch {
     foreign_keys: KeyPair,
 }
 
+/// The foreign key of a row. `None` if there is no row, and `Some(None)` if the row has no foreign key.
+type Reference<KO> = Option<Option<KO>>;
+
 /// The foreign key and instruction of up to two subscriptions: first for the row's old foreign key, then for the new.
 type Plan<KO> = [Option<(Option<KO>, Instruction)>; 2];
 
 impl<K, V, KO> Subscribe<K, V, KO> {
-    fn extract(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Option<KO>, Box<ProcessError>> {
+    fn extract(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Reference<KO>, Box<ProcessError>> {
         let Some(value) = value else { return Ok(None) };
         let extracted = cx.try_call(&self.node, || (self.extractor)(key, value))?;
-        Ok(extracted.filter(|key| !self.foreign_key.is_null(key)))
+        Ok(Some(extracted.filter(|key| !self.foreign_key.is_null(key))))
     }
 
     fn plan(
@@ -60,8 +63,19 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         change: &Change<'_, K, V>,
         scratch: &mut Scratch,
     ) -> Result<Plan<KO>, Box<ProcessError>> {
-        let old = self.extract(cx, change.key, change.old)?;
-        let new = self.extract(cx, change.key, change.new)?;
+        let old = self
+            .extract(cx, change.key, change.old)
+            .or_else(|error| cx.stored_row_failed(error))?;
+        let new = self
+            .extract(cx, change.key, change.new)
+            .or_else(|error| cx.new_row_failed(error, change))?;
+        match (&old, &new) {
+            (None, None) => return Ok([None, None]),
+            // A row without a foreign key has no result.
+            (_, Some(None)) if !self.is_left_join => cx.drop_record(&self.node, DropReason::Null),
+            _ => {}
+        }
+        let (old, new) = (old.flatten(), new.flatten());
         scratch.foreign_keys.clear();
         let foreign_key_changed = match (&old, &new) {
             (Some(old), Some(new)) => {
@@ -71,9 +85,9 @@ impl<K, V, KO> Subscribe<K, V, KO> {
             (old, _) => old.is_some(),
         };
         Ok(if self.is_left_join {
-            left_plan(change, old, new, foreign_key_changed)
+            left_plan(old, new, foreign_key_changed)
         } else {
-            inner_plan(cx, &self.node, change, old, new, foreign_key_changed)
+            inner_plan(old, new, foreign_key_changed)
         })
     }
 
@@ -107,15 +121,7 @@ impl<K, V, KO> Subscribe<K, V, KO> {
     }
 }
 
-fn left_plan<K, V, KO>(
-    change: &Change<'_, K, V>,
-    old: Option<KO>,
-    new: Option<KO>,
-    foreign_key_changed: bool,
-) -> Plan<KO> {
-    if change.old.is_none() && change.new.is_none() {
-        return [None, None];
-    }
+fn left_plan<KO>(old: Option<KO>, new: Option<KO>, foreign_key_changed: bool) -> Plan<KO> {
     let cancelled = old.filter(|_| foreign_key_changed);
     [
         cancelled.map(|old| (Some(old), Instruction::Unsubscribe)),
@@ -124,18 +130,7 @@ fn left_plan<K, V, KO>(
     ]
 }
 
-fn inner_plan<K, V, KO>(
-    cx: &TaskContext,
-    node: &Arc<str>,
-    change: &Change<'_, K, V>,
-    old: Option<KO>,
-    new: Option<KO>,
-    foreign_key_changed: bool,
-) -> Plan<KO> {
-    if change.new.is_some() && new.is_none() {
-        // A row without a foreign key has no result.
-        cx.drop_record(node, DropReason::Null);
-    }
+fn inner_plan<KO>(old: Option<KO>, new: Option<KO>, foreign_key_changed: bool) -> Plan<KO> {
     match (old, new) {
         // The result for the old foreign key may have to be deleted, so always request a response.
         (Some(old), Some(new)) if foreign_key_changed => [
