@@ -50,6 +50,10 @@ pub(crate) enum TableRole {
 pub(crate) struct TablePart {
     pub(crate) role: TableRole,
     pub(crate) rows: Option<StoredRows>,
+    /// The store of what the operator has emitted (`table/emitted.rs`).
+    pub(crate) emitted: Option<Arc<str>>,
+    /// Whether that store has only keys. Filling it again does no harm.
+    pub(crate) emits_keys_only: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -107,6 +111,8 @@ pub(crate) struct BackfillJob {
     /// The number of rows scanned since the task was opened, including those that an earlier owner has already sent.
     pub(crate) scanned_rows: i64,
     pub(crate) cursor: Option<Cursor>,
+    /// Whether the handler gets the failures of functions on these rows elsewhere: in an earlier run, or another job.
+    pub(crate) repeats_rows: bool,
 }
 
 #[derive(Default)]
@@ -161,7 +167,9 @@ impl TaskGraph {
     pub fn backfill(&self, has_time: &mut dyn FnMut() -> bool) -> ProcessResult {
         let mut jobs = self.backfill.jobs.borrow_mut();
         while let Some(job) = jobs.front_mut() {
+            self.context.repeats_rows.set(job.repeats_rows);
             let result = job.run(self, has_time);
+            self.context.repeats_rows.set(false);
             job.ids
                 .iter()
                 .for_each(|id| self.context.marks.set(Mark::BackfillProgress, id, job.progress));

@@ -49,6 +49,10 @@ pub struct TaskContext {
     /// Whether stores keep the key bytes of input records, instead of serializing the keys again. See
     /// `topology::input_partitioning`.
     pub(crate) keeps_input_keys: bool,
+    /// Whether retractions use what was emitted, as in an exact topology. See `table/emitted.rs`.
+    pub(crate) retracts_emitted: bool,
+    /// Whether a back-fill is sending rows whose failures the handler has already seen.
+    pub(super) repeats_rows: Cell<bool>,
     /// Whether the task has a user processor, which can change headers.
     headers_may_change: Cell<bool>,
     no_headers: Headers,
@@ -73,6 +77,8 @@ impl TaskContext {
             errors,
             punctuations: Punctuations::default(),
             keeps_input_keys: false,
+            retracts_emitted: false,
+            repeats_rows: Cell::new(false),
             versions: Default::default(),
             stream_time: Cell::new(-1),
             wall_clock_ms: Cell::new(environment.wall_clock_ms),

@@ -110,6 +110,12 @@ impl ProcessError {
         self.handler_state = HandlerState::InSink;
         self
     }
+    /// Makes the error stop the task without a call of a handler.
+    pub(crate) fn unskippable(mut self: Box<Self>, reason: &str) -> Box<Self> {
+        self.handler_state = HandlerState::Handled;
+        self.message = format!("{}; no handler can skip this, because {reason}", self.message);
+        self
+    }
     pub(crate) fn panicked(node: &Arc<str>, payload: &(dyn Any + Send)) -> Box<Self> {
         let text = payload
             .downcast_ref::<&str>()

@@ -94,6 +94,9 @@ impl TaskContext {
     /// caller retracts the result of its predecessor.
     #[cold]
     pub(crate) fn new_row_failed<K, V, T>(&self, error: Box<ProcessError>, change: &Change<'_, K, V>) -> NoRow<T> {
+        if self.repeats_rows.get() && is_function_failure(&error) {
+            return Ok(None);
+        }
         self.operator_failed(error, change.timestamp, change.headers)
             .map(|()| None)
     }
@@ -106,6 +109,15 @@ impl TaskContext {
         } else {
             Err(error)
         }
+    }
+    /// Like `stored_row_failed`, for the old value of an update. An exact topology does not retract that value, so a
+    /// changed function may fail on it.
+    #[cold]
+    pub(crate) fn old_row_failed<T>(&self, error: Box<ProcessError>) -> NoRow<T> {
+        if self.retracts_emitted && is_function_failure(&error) {
+            return Ok(None);
+        }
+        self.stored_row_failed(error)
     }
     /// Calls the processing handler for a failed record. Returns `Ok` if the handler skips the record. The record is
     /// then counted as dropped, and the caller continues with the next record.

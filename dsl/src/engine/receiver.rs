@@ -148,10 +148,18 @@ impl<K, V> TableChildren<K, V> {
     }
     /// Tells every child that the tombstone for the key of `change` is [omitted](TableReceiver::receive_omitted).
     pub(crate) fn omit<U>(&self, cx: &TaskContext, change: Change<'_, K, U>) -> ProcessResult {
+        if cx.defers_deletions() {
+            self.report_omission(cx, change)
+        } else {
+            Ok(())
+        }
+    }
+    /// Like [`omit`](Self::omit), under any processing guarantee.
+    pub(crate) fn report_omission<U>(&self, cx: &TaskContext, change: Change<'_, K, U>) -> ProcessResult {
         let ports = match self {
-            Self::One(port) if cx.defers_deletions() => std::slice::from_ref(port),
-            Self::Many(ports) if cx.defers_deletions() => ports,
-            _ => return Ok(()),
+            Self::One(port) => std::slice::from_ref(port),
+            Self::Many(ports) => ports,
+            Self::None => return Ok(()),
         };
         let tombstone = change.with_values(None, None);
         ports.iter().try_for_each(|port| port.receive_omitted(cx, tombstone))

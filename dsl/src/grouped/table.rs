@@ -1,5 +1,10 @@
 //! Tables grouped by a new key: `group_by` and its aggregations.
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeSet,
+    rc::Rc,
+    sync::Arc,
+};
 
 use crate::{
     engine::BoxError,
@@ -10,7 +15,7 @@ use crate::{
     options::{Grouped, Materialized},
     serde::{GroupedChange, GroupedChangeSerde, I64Serde, SharedSerde},
     stream::{Named, SinkOptions, TimestampExtractor, sink_factory, source_factory},
-    table::{KTable, view::StoredView},
+    table::{KTable, emitted::EmittedPlan, view::StoredView},
     topology::{BuilderRef, GraphId, GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter, UpgradeFrom},
 };
 
@@ -31,6 +36,8 @@ pub struct KGroupedTable<K, V> {
     value: SharedSerde<V>,
     /// The repartition topic that all aggregations of a named grouping share.
     repartitioned: Rc<RefCell<Option<Repartitioned>>>,
+    /// The name of the first repartition topic, without its suffix. It also names the store of emitted results.
+    first_topic: Rc<OnceCell<Arc<str>>>,
 }
 impl<K, V> Clone for KGroupedTable<K, V> {
     fn clone(&self) -> Self {
@@ -41,6 +48,7 @@ impl<K, V> Clone for KGroupedTable<K, V> {
             key: self.key.clone(),
             value: self.value.clone(),
             repartitioned: self.repartitioned.clone(),
+            first_topic: self.first_topic.clone(),
         }
     }
 }
@@ -137,13 +145,26 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let value = builder.resolve_serde(&name, grouped.value.as_ref(), None);
         let serdes = (key.clone(), value.clone());
         let versioned = self.view.is_versioned();
+        let emitted = EmittedPlan::of(self, &mut builder, &self.view.lineage());
+        let first_topic = Rc::<OnceCell<Arc<str>>>::default();
+        let topic = first_topic.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (key, value) = serdes.clone();
             let combines_changes = writer
                 .config
                 .upgrade_from
                 .is_none_or(UpgradeFrom::knows_combined_changes);
-            let factory = table_group_by(selector.clone(), key, value, combines_changes, versioned);
+            let factory = table_group_by(
+                selector.clone(),
+                key,
+                value,
+                combines_changes,
+                versioned,
+                emitted.clone(),
+            );
+            if let Some((emitted, topic)) = emitted.as_ref().zip(topic.get()) {
+                writer.retractions.insert(name.clone(), emitted.sends(topic.clone()));
+            }
             writer.add_processor(name, parents, factory);
         };
         let node = builder.add(&[self.node], GraphNode::new(name, write));
@@ -154,6 +175,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             key,
             value,
             repartitioned: Rc::default(),
+            first_topic,
         }
     }
 }
@@ -476,6 +498,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     }
     #[track_caller]
     fn add_repartition(&self, topic: &str, sink: Arc<str>, source: Arc<str>) -> (GraphId, Arc<str>) {
+        self.first_topic.get_or_init(|| topic.into());
         let topic = InternalTopic::repartition(&format!("{topic}-repartition"), None);
         let serdes = (self.key.clone(), self.value.clone());
         let write = move |source: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {

@@ -1,6 +1,8 @@
 //! Builds the table of a windowed aggregation for any kind of window.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
+use millstream_state::StoreKind;
+
 use crate::{
     engine::NodeFactory,
     operators::{
@@ -210,6 +212,11 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
             store: self.store,
             serdes: (key, value.clone()),
             sessions,
+            is_final: self.strategy == EmitStrategy::OnWindowClose,
+            retention_ms: match self.planned.store.spec.kind {
+                StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } => retention_ms,
+                _ => i64::MAX,
+            },
             send_old: self.send_old,
         };
         KTable {

@@ -27,7 +27,7 @@ use crate::{
         KTable, encode,
         faults::{self, Failed},
         getter::{self, RowOf, ValueGetter, View},
-        view::TableView,
+        view::{Lineage, TableView},
     },
     topology::{
         Builder, EventTime, GraphNode, StoreBuilder, TopologyWriter,
@@ -245,6 +245,7 @@ impl<K, V> ValueGetter<K, V> for SuppressGetter<K, V> {
 }
 
 struct SuppressView<K, V> {
+    rule: Arc<SuppressRule<K>>,
     parent: KTable<K, V>,
     store: Arc<str>,
     serdes: Arc<Serdes<K, V>>,
@@ -255,6 +256,14 @@ impl<K: 'static, V: 'static> TableView<K, V> for SuppressView<K, V> {
     fn enable_old_values(&self, force: bool) -> bool {
         self.needs_old_values.update(|known| known || force);
         self.parent.view.enable_old_values(force)
+    }
+    fn lineage(&self) -> Lineage<K> {
+        let mut lineage = self.parent.view.lineage();
+        lineage.is_final |= matches!(self.rule.until, Until::WindowCloses(_));
+        if let Some((_, retention_ms)) = &mut lineage.windows {
+            *retention_ms = retention_ms.saturating_add(self.rule.wait_ms);
+        }
+        lineage
     }
     fn view(&self) -> Option<View<K, V>> {
         let View { factory, stores } = self.parent.view.view()?;
@@ -355,6 +364,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         });
         let needs_old_values = Rc::new(Cell::new(false));
         let view = SuppressView {
+            rule: rule.clone(),
             needs_old_values: needs_old_values.clone(),
             parent: self.clone(),
             store: store.clone(),

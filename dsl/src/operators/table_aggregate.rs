@@ -70,6 +70,9 @@ impl<K, V, A> TableAggregate<K, V, A> {
     /// it has never added.
     #[cold]
     fn failed(&self, cx: &TaskContext, error: Box<ProcessError>) -> Box<ProcessError> {
+        if cx.retracts_emitted {
+            return error.unskippable(&format!("the aggregate would stay wrong: {REMEDY}"));
+        }
         if cx.may_skip() && !self.has_warned.replace(true) {
             tracing::warn!(
                 task = cx.task_id(),

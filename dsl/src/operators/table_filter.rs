@@ -12,6 +12,7 @@ use crate::{
     stream::factory,
     table::{
         KTable,
+        emitted::{EmittedKeys, EmittedPlan},
         getter::{self, View},
         output::{OldValue, Output},
         view::{Derive, DerivedView},
@@ -26,6 +27,7 @@ struct TableFilter<K, V> {
     predicate: Predicate<K, V>,
     output: Output<K, V>,
     old: OldValue,
+    emitted: Option<EmittedKeys<K>>,
 }
 impl<K: 'static, V: 'static> TableFilter<K, V> {
     fn passing_value<'a>(
@@ -45,8 +47,13 @@ impl<K: 'static, V: 'static> TableFilter<K, V> {
             .or_else(|error| cx.new_row_failed(error, &change))?;
         let old = self
             .passing_value(cx, change.key, change.old.filter(|_| self.output.needs_old_value()))
-            .or_else(|error| cx.stored_row_failed(error))?;
-        self.output.emit(cx, change.with_values(new, old), self.old)
+            .or_else(|error| cx.old_row_failed(error))?;
+        let change = change.with_values(new, old);
+        let old = match &self.emitted {
+            Some(emitted) if emitted.update(cx, &change)? => OldValue::Given,
+            _ => self.old,
+        };
+        self.output.emit(cx, change, old)
     }
 }
 impl<K: 'static, V: 'static> TableReceiver<K, V> for TableFilter<K, V> {
@@ -210,10 +217,17 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         } else {
             OldValue::StoredUnlessBothAbsent
         };
-        let state = view.clone();
+        let may_omit = planned.is_none() && old == OldValue::StoredUnlessBothAbsent;
+        let emitted = EmittedPlan::of(self, &mut builder, &self.view.lineage()).filter(|_| may_omit);
+        let (state, given) = (view.clone(), materialized.operator.name().cloned());
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (plan, send_old) = (planned.as_ref().map(|p| p.plan.clone()), state.sends_old());
-            let predicate = predicate.clone();
+            let (predicate, emitted) = (predicate.clone(), emitted.clone().filter(|_| send_old));
+            if let Some(emitted) = &emitted {
+                writer
+                    .retractions
+                    .insert(name.clone(), emitted.omits("filter", given.clone()));
+            }
             let factory = factory(move |scope| {
                 scope.set_table_role(TableRole::Derived);
                 Ok(table_port(TableFilter {
@@ -221,6 +235,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                     predicate: predicate.clone(),
                     output: Output::open(scope, plan.as_ref(), send_old)?,
                     old,
+                    emitted: EmittedKeys::open(scope, emitted.as_deref())?,
                 }))
             });
             writer.add_processor(name, parents, factory);

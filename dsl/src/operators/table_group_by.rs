@@ -3,16 +3,23 @@
 //! An update becomes a subtraction from the old group and an addition to the new one. If the group is unchanged, both
 //! are sent in one record. Otherwise two records are sent, the subtraction first. A null key or value from the selector
 //! produces no record.
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{
         BoxError, Change, Children, NodeFactory, ProcessError, ProcessResult, Record, TableReceiver, TaskContext,
-        backfill::TableRole, table_port,
+        backfill::{BackfillSwitch, SwitchPosition, TableRole},
+        table_port,
     },
-    serde::{GroupedChange, SharedSerde},
+    serde::{
+        GroupedChange, Serde, SerdeError, SharedSerde,
+        framing::{Reader, put_varint},
+    },
     stream::factory,
-    table::faults,
+    table::{
+        emitted::{Emitted, EmittedPlan, Previous},
+        faults,
+    },
 };
 
 use super::key_pair::KeyPair;
@@ -29,6 +36,27 @@ struct TableGroupBy<K, V, K2, V2> {
     versioned: bool,
     children: Children<K2, GroupedChange<V2>>,
     keys: RefCell<KeyPair>,
+    emitted: Option<Emitted<K, (K2, V2)>>,
+    /// Set in a back-fill, if there is a store of emitted results.
+    switch: Option<Rc<BackfillSwitch>>,
+}
+
+/// The stored form of a selected pair: the group as a field with its length, then the value.
+struct SelectedSerde<K, V>(SharedSerde<K>, SharedSerde<V>);
+
+impl<K, V> Serde<(K, V)> for SelectedSerde<K, V> {
+    fn serialize(&self, (group, value): &(K, V), out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        let start = out.len();
+        self.0.serialize_key(group, out)?;
+        let length = out.len() - start;
+        put_varint(length as u64 + 1, out);
+        out[start..].rotate_left(length);
+        self.1.serialize(value, out)
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<(K, V), SerdeError> {
+        let mut reader = Reader(bytes);
+        Ok((self.0.deserialize(reader.bytes()?)?, self.1.deserialize(reader.0)?))
+    }
 }
 
 /// The key of a group, and the values to subtract from it and add to it.
@@ -40,10 +68,23 @@ pub(crate) fn table_group_by<K: 'static, V: 'static, K2: 'static, V2: 'static>(
     value: SharedSerde<V2>,
     combines_changes: bool,
     versioned: bool,
+    emitted: Option<Arc<EmittedPlan<K>>>,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
         scope.set_table_role(TableRole::Grouping);
+        let selected = Arc::new(SelectedSerde(key.clone(), value.clone()));
+        let mut emitted = Emitted::<K, (K2, V2)>::open(scope, emitted.as_deref(), selected)?;
+        if let Some(emitted) = &mut emitted {
+            // An added aggregation must get the values that will be retracted, not those of the current functions.
+            let children = scope.children::<K2, GroupedChange<V2>>()?;
+            emitted.register_backfill_scan(scope, move |cx, (group, value), context| {
+                let addition = GroupedChange::of(Some(value), None);
+                children.forward(cx, Record::new(&group, &addition, context.timestamp, &context.headers))
+            });
+        }
         Ok(table_port(TableGroupBy {
+            switch: scope.switch().filter(|_| emitted.is_some()),
+            emitted,
             node: scope.name().clone(),
             selector: selector.clone(),
             key: key.clone(),
@@ -70,12 +111,19 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
         change: &Change<'_, K, V>,
         keys: &mut KeyPair,
     ) -> Result<[Option<Regrouped<K2, V2>>; 2], Box<ProcessError>> {
-        let new = self
+        let mut new = self
             .select(cx, change.key, change.new)
             .or_else(|error| cx.new_row_failed(error, change))?;
-        let old = self
-            .select(cx, change.key, change.old)
-            .or_else(|error| cx.stored_row_failed(error))?;
+        let previous = match &self.emitted {
+            Some(emitted) => emitted.replace(cx, change, &mut new)?,
+            None => Previous::Unknown,
+        };
+        let old = match previous {
+            Previous::Known(old) => old,
+            Previous::Unknown => self
+                .select(cx, change.key, change.old)
+                .or_else(|error| cx.stored_row_failed(error))?,
+        };
         keys.clear();
         let (new, old) = match (new, old) {
             (Some((key, new)), Some((old_key, old))) if self.combines_changes => {
@@ -99,6 +147,14 @@ impl<K, V, K2, V2> TableReceiver<K, V> for TableGroupBy<K, V, K2, V2> {
         if self.versioned && !change.is_latest {
             // An out-of-order update: the groups already have the latest version. As in Kafka Streams, it is not
             // counted as dropped.
+            return Ok(());
+        }
+        if self
+            .switch
+            .as_ref()
+            .is_some_and(|switch| switch.0.get() != SwitchPosition::OnPath)
+        {
+            // The back-fill of an operator upstream does not reach the aggregations, so nothing is emitted.
             return Ok(());
         }
         let mut keys = self.keys.take();

@@ -16,9 +16,10 @@ use crate::{
     stream::factory,
     table::{
         KTable,
+        emitted::{EmittedKeys, EmittedPlan},
         getter::{GetterFactory, RowOf, ValueGetter, View},
         output::{OldValue, Output, RowsPlan},
-        view::TableView,
+        view::{Lineage, TableView},
     },
     topology::{GraphNode, TopologyWriter},
 };
@@ -99,7 +100,7 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
             .or_else(|error| cx.new_row_failed(error, change))?;
         let old = if self.send_old {
             self.value(cx, change.old, other)
-                .or_else(|error| cx.stored_row_failed(error))?
+                .or_else(|error| cx.old_row_failed(error))?
         } else {
             None
         };
@@ -118,6 +119,7 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
             // In a backfill, the row has no result or its result was already sent. Neither case needs a tombstone.
             Ok(None) if self.backfill.is_some() => Ok(()),
+            Ok(None) if cx.retracts_emitted => self.children.report_omission(cx, change),
             Ok(None) => self.children.omit(cx, change),
             Ok(Some((new, old, timestamp))) => {
                 let change = change.with_values(new.as_ref(), old.as_ref()).with_timestamp(timestamp);
@@ -136,14 +138,38 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
 /// Merges the results of both sides, and optionally materializes them.
 struct JoinMerge<K, VR> {
     output: Output<K, VR>,
+    emitted: Option<EmittedKeys<K>>,
+    /// Whether the sides can be wrong about an earlier result, because a function of their tables may have changed.
+    checks_omissions: bool,
+}
+impl<K: 'static, VR: 'static> JoinMerge<K, VR> {
+    fn update(&self, cx: &TaskContext, change: Change<'_, K, VR>, is_omitted: bool) -> ProcessResult {
+        let had_row = match &self.emitted {
+            Some(emitted) => emitted.update(cx, &change)?,
+            None => is_omitted && self.checks_omissions && self.output.has_row(&change)?,
+        };
+        if is_omitted && !had_row {
+            return self.output.omit(cx, change);
+        }
+        let old = if cx.retracts_emitted {
+            OldValue::Stored
+        } else {
+            OldValue::Given
+        };
+        self.output.emit(cx, change, old)
+    }
 }
 impl<K: 'static, VR: 'static> TableReceiver<K, VR> for JoinMerge<K, VR> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, VR>) -> ProcessResult {
-        let emitted = self.output.emit(cx, change, OldValue::Given);
-        emitted.or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
+        self.update(cx, change, false)
+            .or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
     }
     fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, VR>) -> ProcessResult {
-        self.output.omit(cx, tombstone)
+        if !self.checks_omissions {
+            return self.output.omit(cx, tombstone);
+        }
+        self.update(cx, tombstone, true)
+            .or_else(|error| cx.operator_failed(error, tombstone.timestamp, tombstone.headers))
     }
 }
 
@@ -189,6 +215,17 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for Join
     }
     fn is_versioned(&self) -> bool {
         self.stored.as_ref().is_some_and(|plan| plan.versioned)
+    }
+    fn lineage(&self) -> Lineage<K> {
+        if self.stored.is_some() {
+            return Lineage::default();
+        }
+        let windows = self.left.view.lineage().windows.zip(self.right.view.lineage().windows);
+        Lineage {
+            is_computed: true,
+            is_final: false,
+            windows: windows.map(|((time_of, left_ms), (_, right_ms))| (time_of, left_ms.max(right_ms))),
+        }
     }
     fn queryable(&self) -> Option<Queryable<K, VR>> {
         self.stored.as_ref().map(|plan| Queryable::of(plan.store.clone()))
@@ -549,6 +586,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let value_serde = planned.as_ref().map(|p| p.plan.value.clone());
         let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
         let copartitioned: Vec<_> = sources.iter().cloned().collect();
+        let has_computed_input = self.view.lineage().is_computed || other.view.lineage().is_computed;
+        let checks_omissions = builder.event_time.exact && has_computed_input;
+        let emitted =
+            EmittedPlan::of(self, &mut builder, &view.lineage()).filter(|_| checks_omissions && planned.is_none());
         let (state, parents) = (view.clone(), [self.name.clone(), other.name.clone()]);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some((left, right)) = views.clone() else { return };
@@ -580,6 +621,12 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let id = id.unwrap_or_else(|| {
                 format!("{} {} {}", left.stores.join(","), side as u8, right.stores.join(",")).into()
             });
+            let emitted = emitted.clone();
+            if let Some(emitted) = &emitted {
+                writer
+                    .retractions
+                    .insert(name.clone(), emitted.omits("join", given.clone()));
+            }
             let merge = factory(move |scope| {
                 scope.set_table_role(TableRole::Consumer {
                     id: id.clone(),
@@ -587,6 +634,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 });
                 Ok(table_port(JoinMerge {
                     output: Output::open(scope, plan.as_ref(), send_old)?,
+                    emitted: EmittedKeys::open(scope, emitted.as_deref())?,
+                    checks_omissions,
                 }))
             });
             writer.add_processor(name, &[this_name.clone(), other_name.clone()], merge);

@@ -17,8 +17,10 @@ use crate::{
         output::{OldValue, Output},
         view::{Derive, DerivedView},
     },
-    topology::{GraphNode, TopologyWriter},
+    topology::{GraphNode, TopologyWriter, emitted::Retraction},
 };
+
+const PREFIX: &str = "KTABLE-MAPVALUES-";
 
 type Mapper<K, V, V2> = Arc<dyn Fn(&K, &V) -> Result<Option<V2>, BoxError> + Send + Sync>;
 
@@ -84,7 +86,7 @@ impl<K: 'static, V: 'static, V2: 'static> TableMapValues<K, V, V2> {
         let old = if self.output.needs_old_value() {
             self.mapping
                 .map(cx, change.key, change.old, origin)
-                .or_else(|error| cx.stored_row_failed(error))?
+                .or_else(|error| cx.old_row_failed(error))?
         } else {
             None
         };
@@ -226,7 +228,6 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         f: impl Fn(&K, &V) -> Result<Option<V2>, E> + Send + Sync + 'static,
         materialized: Option<Materialized<K, V2>>,
     ) -> KTable<K, V2> {
-        const PREFIX: &str = "KTABLE-MAPVALUES-";
         let (with_options, materialized) = (materialized.is_some(), materialized.unwrap_or_default());
         let mapper: Mapper<K, V, V2> = Arc::new(move |k: &K, v: &V| f(k, v).map_err(Into::into));
         if with_options && materialized.stored && materialized.name.is_none() {
@@ -262,7 +263,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             .value
             .clone()
             .or_else(|| planned.as_ref().map(|p| p.plan.value.clone()));
-        let state = view.clone();
+        // A transformer is also called for a tombstone.
+        let (state, only_maps) = (view.clone(), prefix == PREFIX && planned.is_none());
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (plan, send_old) = (planned.as_ref().map(|p| p.plan.clone()), state.sends_old());
             let make = make.clone();
@@ -275,6 +277,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 Ok(table_port(TableMapValues { mapping, output }))
             });
             writer.add_processor(name, parents, factory);
+            if only_maps {
+                writer.retractions.insert(name.clone(), Retraction::Maps);
+            }
             for store in &added_stores {
                 writer.add_store(store.clone(), &[]);
             }

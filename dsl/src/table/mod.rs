@@ -1,5 +1,6 @@
 //! Tables: the latest value of each key, and its updates.
 pub(crate) mod decoded;
+pub(crate) mod emitted;
 pub(crate) mod encode;
 pub(crate) mod faults;
 pub(crate) mod getter;

@@ -477,6 +477,16 @@ impl<K: 'static, V: 'static> Output<K, V> {
         self.rows.is_some()
     }
 
+    /// Whether the table's store has a row for the key of `change`.
+    pub(crate) fn has_row(&self, change: &Change<'_, K, V>) -> Result<bool, Box<ProcessError>> {
+        let Some(rows) = &self.rows else { return Ok(false) };
+        let mut scratch = self.scratch.take();
+        let key = rows.key_bytes(change.key, change.key_bytes, &mut scratch.key)?;
+        let found = rows.get(key, &mut scratch.value)?;
+        self.scratch.replace(scratch);
+        Ok(found.is_some())
+    }
+
     /// Whether the operator must compute the old value from its input, because there is no store to read it from.
     pub(crate) fn needs_old_value(&self) -> bool {
         self.send_old && self.rows.is_none()

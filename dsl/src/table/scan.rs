@@ -1,10 +1,10 @@
 //! Reads all rows of a table's store for a backfill, which sends them to an operator that a deployment has added.
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{CachedUpdate, Result, Row, SessionStore, UpdateContext, WindowStore};
+use millstream_state::{CachedUpdate, RecordContext, Result, Row, SessionStore, UpdateContext, WindowStore};
 
 use super::{faults, output::Forwarder, store::TableStore};
-use crate::engine::{NodeScope, backfill::StoredRows};
+use crate::engine::{NodeScope, ProcessResult, TaskContext, backfill::StoredRows};
 
 /// An iterator over rows, with their keys in the changelog format.
 type Rows = Box<dyn Iterator<Item = Result<Row>>>;
@@ -50,38 +50,51 @@ impl Scan for Rc<SessionStore> {
     }
 }
 
+/// Registers a function that opens a cursor over `store`. Each call of the cursor reads one row, and passes the row to
+/// `forward` if `forwards` is set. The cursor returns false after the last row.
+pub(super) fn register(
+    scope: &mut NodeScope<'_>,
+    name: &Arc<str>,
+    store: impl Scan,
+    forward: impl Fn(&TaskContext, &Row, &RecordContext) -> ProcessResult + 'static,
+) {
+    let (node, forward) = (scope.name().clone(), Rc::new(forward));
+    scope.hooks.table.rows = Some(StoredRows {
+        store: name.clone(),
+        scan: Box::new(move || {
+            let (node, forward, mut rows) = (node.clone(), forward.clone(), store.scan());
+            Box::new(move |cx, forwards| {
+                let row = rows.next().transpose().map_err(|e| faults::store(&node, e))?;
+                let Some(row) = row.as_ref().filter(|_| forwards) else {
+                    return Ok(row.is_some());
+                };
+                let timestamp = if row.timestamp < 0 {
+                    cx.stream_time().max(0)
+                } else {
+                    row.timestamp
+                };
+                let context = cx.in_deferred_result(&row.key, || {
+                    cx.update_context(timestamp, &row.headers).to_record_context()
+                });
+                forward(cx, row, &context).map(|()| true)
+            })
+        }),
+    });
+}
+
 impl<K: 'static, V: 'static> Forwarder<K, V> {
-    /// Registers a function that opens a cursor over `store`. Each call of the cursor reads one row, and forwards the
-    /// row as an insertion if `forwards` is set. The cursor returns false after the last row.
+    /// Lets a back-fill forward the rows of `store` as insertions.
     pub(super) fn register_backfill_scan(self: &Rc<Self>, scope: &mut NodeScope<'_>, store: impl Scan) {
         let this = self.clone();
-        scope.hooks.table.rows = Some(StoredRows {
-            store: self.store.clone(),
-            scan: Box::new(move || {
-                let (this, mut rows) = (this.clone(), store.scan());
-                Box::new(move |cx, forwards| {
-                    let row = rows.next().transpose().map_err(|e| faults::store(&this.node, e))?;
-                    let Some(row) = row.as_ref().filter(|_| forwards) else {
-                        return Ok(row.is_some());
-                    };
-                    let timestamp = if row.timestamp < 0 {
-                        cx.stream_time().max(0)
-                    } else {
-                        row.timestamp
-                    };
-                    let context = cx.in_deferred_result(&row.key, || {
-                        cx.update_context(timestamp, &row.headers).to_record_context()
-                    });
-                    let insertion = CachedUpdate {
-                        key: &row.key,
-                        new: Some((&row.value, timestamp)),
-                        old: None,
-                        context: &context,
-                        kept: true,
-                    };
-                    this.forward_cached(cx, &insertion, None).map(|()| true)
-                })
-            }),
+        register(scope, &self.store, store, move |cx, row, context| {
+            let insertion = CachedUpdate {
+                key: &row.key,
+                new: Some((&row.value, context.timestamp)),
+                old: None,
+                context,
+                kept: true,
+            };
+            this.forward_cached(cx, &insertion, None)
         });
     }
 }

@@ -8,6 +8,7 @@ use crate::{
     serde::SharedSerde,
     store::Queryable,
     topology::{BuilderRef, GraphId},
+    window::Windowed,
 };
 
 use super::{
@@ -16,6 +17,27 @@ use super::{
     output::RowsPlan,
 };
 
+/// A function that returns the time of a windowed key, and for how many milliseconds after it the row can change.
+pub(crate) type WindowRetention<K> = (fn(&K) -> i64, i64);
+
+/// How the rows of a table come about. The default describes a key-value store.
+pub(crate) struct Lineage<K> {
+    /// Whether old values and lookups call a user function again.
+    pub(crate) is_computed: bool,
+    /// Whether each row is emitted once and never retracted.
+    pub(crate) is_final: bool,
+    pub(crate) windows: Option<WindowRetention<K>>,
+}
+impl<K> Default for Lineage<K> {
+    fn default() -> Self {
+        Self {
+            is_computed: false,
+            is_final: false,
+            windows: None,
+        }
+    }
+}
+
 /// The build-time state that a table's handles share.
 pub(crate) trait TableView<K, V> {
     /// Enables old values in updates. Without `force`, returns false if that would require materializing the table.
@@ -23,6 +45,9 @@ pub(crate) trait TableView<K, V> {
     /// Returns whether this or an upstream table is versioned, so that updates may be marked as out of order.
     fn is_versioned(&self) -> bool {
         false
+    }
+    fn lineage(&self) -> Lineage<K> {
+        Lineage::default()
     }
     /// Returns the view for lookups. The call materializes a source table. Returns `None` if the table is the result of
     /// a foreign-key join and has no serde. That join reports the missing serde as a build error.
@@ -160,6 +185,15 @@ impl<K: 'static, V: 'static, V2: 'static> TableView<K, V2> for DerivedView<K, V,
             None => self.parent.view.is_versioned(),
         }
     }
+    fn lineage(&self) -> Lineage<K> {
+        match self.stored {
+            Some(_) => Lineage::default(),
+            None => Lineage {
+                is_computed: true,
+                ..self.parent.view.lineage()
+            },
+        }
+    }
     fn view(&self) -> Option<View<K, V2>> {
         match &self.stored {
             Some(stored) => Some(stored.view()),
@@ -177,18 +211,32 @@ pub(crate) struct WindowStoredView<K, V> {
     pub(crate) serdes: (SharedSerde<K>, SharedSerde<V>),
     /// Whether the store holds sessions.
     pub(crate) sessions: bool,
+    pub(crate) is_final: bool,
+    pub(crate) retention_ms: i64,
     pub(crate) send_old: Rc<Cell<bool>>,
 }
-impl<K: 'static, V: 'static> TableView<crate::window::Windowed<K>, V> for WindowStoredView<K, V> {
+impl<K: 'static, V: 'static> TableView<Windowed<K>, V> for WindowStoredView<K, V> {
     fn enable_old_values(&self, _force: bool) -> bool {
         self.send_old.set(true);
         true
     }
-    fn view(&self) -> Option<View<crate::window::Windowed<K>, V>> {
+    fn lineage(&self) -> Lineage<Windowed<K>> {
+        let time_of: fn(&Windowed<K>) -> i64 = if self.sessions {
+            |key| key.window.end
+        } else {
+            |key| key.window.start
+        };
+        Lineage {
+            is_computed: false,
+            is_final: self.is_final,
+            windows: Some((time_of, self.retention_ms)),
+        }
+    }
+    fn view(&self) -> Option<View<Windowed<K>, V>> {
         let read = if self.sessions { session_view } else { window_view };
         Some(read(self.store.clone(), self.serdes.clone()))
     }
-    fn queryable(&self) -> Option<Queryable<crate::window::Windowed<K>, V>> {
+    fn queryable(&self) -> Option<Queryable<Windowed<K>, V>> {
         Some(Queryable::of_windows(self.store.clone()))
     }
 }

@@ -185,6 +185,7 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     let source_errors = super::source_errors::by_topic(&data.nodes, members, &environment.application_id);
     let mut context = TaskContext::new(environment, source_errors);
     context.keeps_input_keys = members.first().is_some_and(|node| topology.keeps_input_keys(*node));
+    context.retracts_emitted = data.event_time.exact;
     let has_event_time_settings = data.event_time != super::EventTime::default();
     context.time.has_event_time_settings.set(has_event_time_settings);
     context.time.emits_promptly.set(has_event_time_settings);

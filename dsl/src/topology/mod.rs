@@ -8,6 +8,7 @@ pub mod changes;
 mod config;
 mod describe;
 mod draw;
+pub(crate) mod emitted;
 mod endpoints;
 mod error;
 mod event_time;

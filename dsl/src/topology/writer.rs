@@ -51,6 +51,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.
     pub(crate) hashed_sources: HashMap<Arc<str>, Arc<super::Route>>,
+    /// The table operators that depend on old values, by name.
+    pub(crate) retractions: HashMap<Arc<str>, super::emitted::Retraction>,
     pub(crate) rekeyed_outputs: HashSet<Arc<str>>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// The generated names of topics and stores, including stores that were not created.
@@ -360,6 +362,7 @@ impl TopologyWriter {
     }
     /// Checks the rules and creates the topology.
     pub(crate) fn finish(mut self) -> Result<Topology, BuildError> {
+        self.add_emitted_stores();
         self.add_time_indexes();
         self.check_copartitions();
         self.check_async_operators();

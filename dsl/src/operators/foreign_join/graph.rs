@@ -11,6 +11,7 @@ use crate::{
     stream::{Partitioner, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory},
     table::{
         KTable,
+        emitted::{Emitted, EmittedPlan},
         getter::{View, key_value},
     },
     topology::{
@@ -25,7 +26,7 @@ use super::{
     recheck::SubscriptionSink,
     resolve::{Joiner, Resolve},
     respond::{RespondToForeignUpdate, RespondToSubscription, StoreSubscription},
-    subscribe::{Extractor, Subscribe},
+    subscribe::{Extractor, ReferenceSerde, Subscribe},
     wire::{PrimaryKeySerde, Subscription, SubscriptionResponse, SubscriptionResponseSerde, SubscriptionSerde, shared},
 };
 
@@ -92,6 +93,10 @@ struct JoinParts<K, V, KO, VO, VR> {
     /// Whether the tables are versioned, in which case only their latest rows are joined.
     versioned: bool,
     foreign_versioned: bool,
+    emitted: Option<Arc<EmittedPlan<K>>>,
+    /// In an exact topology, whether the rows of the tables are computed by functions that a deployment may change.
+    is_computed: bool,
+    is_foreign_computed: bool,
 }
 
 impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K, V, KO, VO, VR> {
@@ -120,6 +125,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         self.write_resolve(writer);
     }
 
+    /// Whether a primary row can get another hash without an update.
+    fn has_unstable_hash(&self) -> bool {
+        self.is_computed || !self.value.has_unique_encoding()
+    }
+
     fn write_subscribe(self: &Arc<Self>, writer: &mut TopologyWriter) {
         let (names, parts) = (&self.names, self.clone());
         let subscribe = factory(move |scope| {
@@ -132,14 +142,17 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 .context()
                 .shared::<SubscriptionSink<KO>>(scope.name())
                 .get_or_init(|| sink);
+            let reference = Arc::new(ReferenceSerde(parts.foreign_key.clone()));
             Ok(table_port(Subscribe {
+                emitted: Emitted::open(scope, parts.emitted.as_deref(), reference)?,
+                is_foreign_computed: parts.is_foreign_computed && !scope.is_backfilling,
                 node: scope.name().clone(),
                 is_left_join: parts.is_left_join,
                 versioned: parts.versioned,
                 extractor: parts.extractor.clone(),
                 key: parts.key.clone(),
                 reuse_key_bytes: KeyReuse::of(&parts.key, parts.reuse_key_bytes).applies(scope.context()),
-                latest: (!parts.value.has_unique_encoding()).then(|| scope.context().shared(scope.name())),
+                latest: parts.has_unstable_hash().then(|| scope.context().shared(scope.name())),
                 value: parts.value.clone(),
                 foreign_key: parts.foreign_key.clone(),
                 children: scope.children()?,
@@ -148,6 +161,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             .into_table_join_side())
         });
         writer.add_processor(&names.subscribe, std::slice::from_ref(&self.primary_name), subscribe);
+        if let Some(emitted) = &self.emitted {
+            writer
+                .retractions
+                .insert(names.subscribe.clone(), emitted.sends(names.store.clone()));
+        }
         let nullable: SharedSerde<Option<KO>> = Arc::new(OptionSerde::new(self.foreign_key.clone()));
         let partitioner = self.joined.other_partitioner.clone().map(|choose| {
             let partitioner = move |topic: &str, key: &Option<KO>, _: &Subscription, count: i32| {
@@ -197,7 +215,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             std::slice::from_ref(&names.registration_source),
             receive,
         );
-        let includes_foreign_key = !self.value.has_unique_encoding();
+        let includes_foreign_key = self.has_unstable_hash();
         let route = route.map(|route| (route, primary.clone()));
         let (parts, first_route) = (self.clone(), route.clone());
         let respond_now = factory(move |scope| {
@@ -432,6 +450,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             foreign_name: other.name.clone(),
             versioned: self.view.is_versioned(),
             foreign_versioned: other.view.is_versioned(),
+            emitted: EmittedPlan::of(self, builder, &self.view.lineage()),
+            is_computed: builder.event_time.exact && self.view.lineage().is_computed,
+            is_foreign_computed: builder.event_time.exact && other.view.lineage().is_computed,
         })
     }
 }

@@ -6,8 +6,11 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
-    serde::{SharedSerde, write, write_key},
-    table::faults,
+    serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write, write_key},
+    table::{
+        emitted::{Emitted, Previous},
+        faults,
+    },
 };
 
 use crate::operators::key_pair::KeyPair;
@@ -35,6 +38,26 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) latest: Option<Rc<LatestSubscriptions>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<Scratch>,
+    pub(super) emitted: Option<Emitted<K, Option<KO>>>,
+    /// Whether a foreign row can vanish without a tombstone, because a function of its table has changed.
+    pub(super) is_foreign_computed: bool,
+}
+
+/// The stored form of a row's foreign key: the byte 1 and the key, or the byte 0 if the row has none.
+pub(super) struct ReferenceSerde<KO>(pub(super) SharedSerde<KO>);
+
+impl<KO> Serde<Option<KO>> for ReferenceSerde<KO> {
+    fn serialize(&self, key: &Option<KO>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        out.push(u8::from(key.is_some()));
+        key.as_ref().map_or(Ok(()), |key| self.0.serialize_key(key, out))
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<Option<KO>, SerdeError> {
+        match bytes {
+            [0] => Ok(None),
+            [1, key @ ..] => self.0.deserialize(key).map(Some),
+            _ => Err(Malformed.into()),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -63,12 +86,19 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         change: &Change<'_, K, V>,
         scratch: &mut Scratch,
     ) -> Result<Plan<KO>, Box<ProcessError>> {
-        let old = self
-            .extract(cx, change.key, change.old)
-            .or_else(|error| cx.stored_row_failed(error))?;
-        let new = self
+        let mut new = self
             .extract(cx, change.key, change.new)
             .or_else(|error| cx.new_row_failed(error, change))?;
+        let previous = match &self.emitted {
+            Some(emitted) => emitted.replace(cx, change, &mut new)?,
+            None => Previous::Unknown,
+        };
+        let old = match previous {
+            Previous::Known(old) => old,
+            Previous::Unknown => self
+                .extract(cx, change.key, change.old)
+                .or_else(|error| cx.stored_row_failed(error))?,
+        };
         match (&old, &new) {
             (None, None) => return Ok([None, None]),
             // A row without a foreign key has no result.
@@ -86,6 +116,8 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         };
         Ok(if self.is_left_join {
             left_plan(old, new, foreign_key_changed)
+        } else if self.is_foreign_computed && old.is_some() && !foreign_key_changed {
+            [None, Some((new, Instruction::SubscribeAndRespond))]
         } else {
             inner_plan(old, new, foreign_key_changed)
         })

@@ -89,6 +89,19 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
     targets
 }
 
+/// Returns the ID of the mark for an operator's store of emitted results. Stores of keys can be numbered, so they may
+/// pass to another operator if one is added or removed. The count in their IDs then makes the task fill them again.
+pub(super) fn emitted_id(parts: &[TablePart], index: usize) -> Option<String> {
+    let store = parts[index].emitted.as_ref()?;
+    let key_stores = parts
+        .iter()
+        .filter(|part| part.emitted.is_some() && part.emits_keys_only);
+    Some(match parts[index].emits_keys_only {
+        true => format!("{store}/{}", key_stores.count()),
+        false => store.to_string(),
+    })
+}
+
 /// Returns the highest timestamp that a task had read from these topics when it was opened, or -1.
 pub(super) fn time_read_from(graph: &TaskGraph, topics: &[TopicRef]) -> i64 {
     let times = graph.context.marks.source_times();
@@ -127,6 +140,10 @@ impl Planner<'_> {
     fn add_missing_rows_error(&mut self, index: usize, cause: usize) {
         let table = self.name(cause);
         let reason = match self.parts[cause].role {
+            TableRole::Holding { .. } if self.parts[index].emitted.is_some() => format!(
+                "{table} is holding updates back; stop the input and call KafkaStreams::finish in the previous version, \
+                add a new operator before `suppress`, or {REBUILD_HINT}"
+            ),
             TableRole::Holding { .. } => {
                 format!("{table} is holding updates back; add the operator before `suppress`, or {REBUILD_HINT}")
             }
@@ -243,7 +260,56 @@ impl Planner<'_> {
             routes: paths.iter().map(|path| self.route(path, progress % 2 == 1)).collect(),
             scanned_rows: 0,
             cursor: None,
+            repeats_rows: false,
         }))
+    }
+
+    /// Plans to fill a new store of emitted results, without output. That assumes that the functions are unchanged.
+    fn plan_emitted(&mut self, index: usize) -> Result<(), Failure> {
+        let (part, marks) = (&self.parts[index], &self.graph.context.marks);
+        let Some((id, store)) = emitted_id(self.parts, index).zip(part.emitted.as_ref()) else {
+            return Ok(());
+        };
+        marks.set(Mark::BackfillProgress, &id, DONE);
+        let is_new = self.committed_progress.is_empty() && !self.has_rows_in(store) && self.is_empty(store);
+        let progress = self.committed_progress_of(&id, is_new).unwrap_or(0);
+        if progress == DONE {
+            return Ok(());
+        }
+        let mut missing_cause = None;
+        let paths = self.paths_from_tables(index, &mut missing_cause)?;
+        // For a key that its store lacks, an operator still has the old value of the update.
+        if let Some(cause) = missing_cause.filter(|_| !part.emits_keys_only) {
+            self.add_missing_rows_error(index, cause);
+        }
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let mut aggregations = self.data.nodes[index]
+            .children
+            .iter()
+            .flat_map(|sink| aggregation_stores(self.data, *sink));
+        let repeats_rows = part.role != TableRole::Grouping
+            || aggregations.any(|id| self.committed_progress_of(&id, false) == Some(DONE));
+        marks.set(Mark::BackfillProgress, &id, progress);
+        self.planned_nodes.insert(index, false);
+        self.graph.backfill.jobs.borrow_mut().push_back(BackfillJob {
+            ids: vec![id],
+            progress,
+            routes: paths.iter().map(|path| self.route(path, false)).collect(),
+            scanned_rows: 0,
+            cursor: None,
+            repeats_rows,
+        });
+        Ok(())
+    }
+
+    fn is_empty(&self, store: &str) -> bool {
+        let state = self.graph.context.state();
+        state
+            .key_value(store)
+            .is_none_or(|rows| rows.range(None, None, false).next().is_none())
+            && state.window(store).is_none_or(|rows| rows.all(false).next().is_none())
     }
 }
 
@@ -287,6 +353,7 @@ pub(super) fn plan_backfill_with(
             }
             _ => {}
         }
+        planner.plan_emitted(index)?;
         let Some(ids) = planner.targets.get(&index).cloned() else {
             continue;
         };

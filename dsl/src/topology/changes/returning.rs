@@ -4,7 +4,10 @@
 //! back-fill, which sends the existing rows of a table to a new operator; see `engine/marks.rs`.
 use std::collections::BTreeSet;
 
-use super::{backfill::targets, dry_run::build_empty_task};
+use super::{
+    backfill::{emitted_id, targets},
+    dry_run::build_empty_task,
+};
 use crate::engine::{
     backfill::{DONE, TableRole},
     marks::Mark,
@@ -72,6 +75,9 @@ fn backfill_target_ids(topology: &Topology, is_selected: impl Fn(&TableRole, &st
         .filter_map(|s| build_empty_task(topology, s))
     {
         let parts = &graph.backfill.parts;
+        // Like a stored map, a store of emitted results is filled again only if it starts empty.
+        let emitted = (0..parts.len()).filter_map(|node| emitted_id(parts, node));
+        selected.extend(emitted.filter(|id| is_selected(&TableRole::Derived, id)));
         for (node, ids) in targets(&topology.inner, parts) {
             selected.extend(ids.into_iter().filter(|id| is_selected(&parts[node].role, id)));
         }
