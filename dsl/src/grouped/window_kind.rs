@@ -1,6 +1,8 @@
 //! Builds the table of a windowed aggregation for any kind of window.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
+use millstream_state::StoreKind;
+
 use crate::{
     engine::NodeFactory,
     operators::{
@@ -209,15 +211,22 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     ) -> KTable<Windowed<K>, A> {
         let WindowPlan { key, value, .. } = self.planned.plan;
         let WindowExtent { size_ms, sessions, .. } = self.window_kind.extent();
-        let key_serde: SharedSerde<Windowed<K>> = if sessions {
-            Arc::new(SessionWindowedSerde::new(key.clone()))
-        } else {
-            Arc::new(TimeWindowedSerde::new(key.clone(), size_ms))
+        let key_serde: SharedSerde<Windowed<K>> = match &*self.window_kind {
+            WindowKind::Session(..) => Arc::new(SessionWindowedSerde::new(key.clone())),
+            WindowKind::Time(TimeWindowKind::Aligned(windows)) => {
+                Arc::new(TimeWindowedSerde::of_windows(key.clone(), windows))
+            }
+            WindowKind::Time(TimeWindowKind::Sliding(_)) => Arc::new(TimeWindowedSerde::new(key.clone(), size_ms)),
         };
         let view = WindowStoredView {
             store: self.store,
             serdes: (key, value.clone()),
             sessions,
+            is_final: self.strategy == EmitStrategy::OnWindowClose,
+            retention_ms: match self.planned.store.spec.kind {
+                StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } => retention_ms,
+                _ => i64::MAX,
+            },
             send_old: self.send_old,
         };
         KTable {

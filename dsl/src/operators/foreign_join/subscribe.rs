@@ -6,8 +6,11 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
-    serde::{SharedSerde, write, write_key},
-    table::faults,
+    serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write, write_key},
+    table::{
+        emitted::{Emitted, Previous},
+        faults,
+    },
 };
 
 use crate::operators::key_pair::KeyPair;
@@ -35,6 +38,26 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) latest: Option<Rc<LatestSubscriptions>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<Scratch>,
+    pub(super) emitted: Option<Emitted<K, Option<KO>>>,
+    /// Whether a foreign row can vanish without a tombstone, because a function of its table has changed.
+    pub(super) is_foreign_computed: bool,
+}
+
+/// The stored form of a row's foreign key: the byte 1 and the key, or the byte 0 if the row has none.
+pub(super) struct ReferenceSerde<KO>(pub(super) SharedSerde<KO>);
+
+impl<KO> Serde<Option<KO>> for ReferenceSerde<KO> {
+    fn serialize(&self, key: &Option<KO>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        out.push(u8::from(key.is_some()));
+        key.as_ref().map_or(Ok(()), |key| self.0.serialize_key(key, out))
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<Option<KO>, SerdeError> {
+        match bytes {
+            [0] => Ok(None),
+            [1, key @ ..] => self.0.deserialize(key).map(Some),
+            _ => Err(Malformed.into()),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -44,14 +67,17 @@ pub(super) struct Scratch {
     foreign_keys: KeyPair,
 }
 
+/// The foreign key of a row. `None` if there is no row, and `Some(None)` if the row has no foreign key.
+type Reference<KO> = Option<Option<KO>>;
+
 /// The foreign key and instruction of up to two subscriptions: first for the row's old foreign key, then for the new.
 type Plan<KO> = [Option<(Option<KO>, Instruction)>; 2];
 
 impl<K, V, KO> Subscribe<K, V, KO> {
-    fn extract(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Option<KO>, Box<ProcessError>> {
+    fn extract(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Reference<KO>, Box<ProcessError>> {
         let Some(value) = value else { return Ok(None) };
         let extracted = cx.try_call(&self.node, || (self.extractor)(key, value))?;
-        Ok(extracted.filter(|key| !self.foreign_key.is_null(key)))
+        Ok(Some(extracted.filter(|key| !self.foreign_key.is_null(key))))
     }
 
     fn plan(
@@ -60,8 +86,26 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         change: &Change<'_, K, V>,
         scratch: &mut Scratch,
     ) -> Result<Plan<KO>, Box<ProcessError>> {
-        let old = self.extract(cx, change.key, change.old)?;
-        let new = self.extract(cx, change.key, change.new)?;
+        let mut new = self
+            .extract(cx, change.key, change.new)
+            .or_else(|error| cx.new_row_failed(error, change))?;
+        let previous = match &self.emitted {
+            Some(emitted) => emitted.replace(cx, change, &mut new)?,
+            None => Previous::Unknown,
+        };
+        let old = match previous {
+            Previous::Known(old) => old,
+            Previous::Unknown => self
+                .extract(cx, change.key, change.old)
+                .or_else(|error| cx.stored_row_failed(error))?,
+        };
+        match (&old, &new) {
+            (None, None) => return Ok([None, None]),
+            // A row without a foreign key has no result.
+            (_, Some(None)) if !self.is_left_join => cx.drop_record(&self.node, DropReason::Null),
+            _ => {}
+        }
+        let (old, new) = (old.flatten(), new.flatten());
         scratch.foreign_keys.clear();
         let foreign_key_changed = match (&old, &new) {
             (Some(old), Some(new)) => {
@@ -71,9 +115,11 @@ impl<K, V, KO> Subscribe<K, V, KO> {
             (old, _) => old.is_some(),
         };
         Ok(if self.is_left_join {
-            left_plan(change, old, new, foreign_key_changed)
+            left_plan(old, new, foreign_key_changed)
+        } else if self.is_foreign_computed && old.is_some() && !foreign_key_changed {
+            [None, Some((new, Instruction::SubscribeAndRespond))]
         } else {
-            inner_plan(cx, &self.node, change, old, new, foreign_key_changed)
+            inner_plan(old, new, foreign_key_changed)
         })
     }
 
@@ -107,15 +153,7 @@ impl<K, V, KO> Subscribe<K, V, KO> {
     }
 }
 
-fn left_plan<K, V, KO>(
-    change: &Change<'_, K, V>,
-    old: Option<KO>,
-    new: Option<KO>,
-    foreign_key_changed: bool,
-) -> Plan<KO> {
-    if change.old.is_none() && change.new.is_none() {
-        return [None, None];
-    }
+fn left_plan<KO>(old: Option<KO>, new: Option<KO>, foreign_key_changed: bool) -> Plan<KO> {
     let cancelled = old.filter(|_| foreign_key_changed);
     [
         cancelled.map(|old| (Some(old), Instruction::Unsubscribe)),
@@ -124,18 +162,7 @@ fn left_plan<K, V, KO>(
     ]
 }
 
-fn inner_plan<K, V, KO>(
-    cx: &TaskContext,
-    node: &Arc<str>,
-    change: &Change<'_, K, V>,
-    old: Option<KO>,
-    new: Option<KO>,
-    foreign_key_changed: bool,
-) -> Plan<KO> {
-    if change.new.is_some() && new.is_none() {
-        // A row without a foreign key has no result.
-        cx.drop_record(node, DropReason::Null);
-    }
+fn inner_plan<KO>(old: Option<KO>, new: Option<KO>, foreign_key_changed: bool) -> Plan<KO> {
     match (old, new) {
         // The result for the old foreign key may have to be deleted, so always request a response.
         (Some(old), Some(new)) if foreign_key_changed => [
