@@ -83,6 +83,7 @@ pub struct Consumed<K, V> {
     pub(crate) errors: SourceErrors,
     pub(crate) cut_over: Option<i64>,
     pub(crate) is_global: bool,
+    pub(crate) repartitions: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
     /// Registers the types' default serdes with the builder, if they are known to have them.
@@ -100,6 +101,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             errors: SourceErrors::default(),
             cut_over: None,
             is_global: false,
+            repartitions: false,
             reset: None,
             name: Named::default(),
             register_default_serdes: None,
@@ -206,6 +208,27 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     #[must_use]
     pub fn offset_reset(mut self, reset: OffsetReset) -> Self {
         self.reset = Some(reset);
+        self
+    }
+    /// Sends the records through a repartition topic before any operator sees them. Use it if the producers do not
+    /// partition keys with murmur2, as Java's do, or if the topic has gained partitions. librdkafka and the clients
+    /// built on it default to CRC32. Default: each record is processed in the partition that it was written to.
+    ///
+    /// It applies to streams, tables and requests. `build()` rejects it for a global store and in a `TopologyBuilder`.
+    /// Tombstones and records without a key are kept. A table then always has its own changelog.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").repartition());
+    /// payments.group_by_key().count_with("counts");
+    /// assert!(builder.build()?.describe().contains("payments-input"));
+    /// # Ok::<(), BuildError>(())
+    /// ```
+    #[must_use]
+    pub fn repartition(mut self) -> Self {
+        self.repartitions = true;
         self
     }
     /// Sets the name of the source. Default: a generated name.
