@@ -265,26 +265,38 @@ impl StreamsBuilder {
         // `max_ahead` has rejected records or a TTL has expired rows, because the topic still has them. It is also not
         // so after a warm start (`cut_over`), because the topic lacks the history that was loaded.
         let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none() && consumed.cut_over.is_none();
-        let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
+        let repartition = consumed.input_repartition::<Option<K>, Option<V>>(
+            &source,
+            Arc::new(OptionSerde::new(key.clone())),
+            Arc::new(OptionSerde::new(value.clone())),
+        );
+        let input = repartition.as_ref().map_or(&source, |topic| &topic.source).clone();
+        let (sources, stored_key) = (Arc::new(BTreeSet::from([input.clone()])), key.clone());
+        let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source, view.clone());
         if topics.single().is_none() {
             builder.violation(&name, "a table must be read from one topic");
         }
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_source(&source_name, topics.clone(), reset, make_source.clone());
+            if let Some(topic) = &repartition {
+                topic.write(&source_name, &stored_key, writer);
+            }
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
             writer.add_processor(
                 name,
-                std::slice::from_ref(&source_name),
+                std::slice::from_ref(&input),
                 topic_rows(plan, state.send_old.get()),
             );
+            if repartition.is_some() {
+                writer.set_role(name, Role::ToTable);
+            }
             if stored {
                 let mut store = planned.store.clone();
                 let reuse = is_replayable && writer.config.optimizations.reuse_table_source_topics;
-                if let SourceTopics::Names(names) = &topics
-                    && let Some(topic) = names.first().cloned()
-                {
-                    store.source_changelog = reuse.then(|| topic.clone());
+                if let Some(topic) = topics.single().filter(|_| repartition.is_none()) {
+                    // The topic still has the misplaced records that an exact topology has rejected.
+                    store.source_changelog = (reuse && !writer.event_time.exact).then(|| topic.clone());
                     let nodes = [source_name.clone(), name.clone()];
                     store.table_source = Some(StoreSource { topic, nodes });
                 }
@@ -298,7 +310,7 @@ impl StreamsBuilder {
             name,
             key_serde: Some(key),
             value_serde: Some(value),
-            sources: Arc::new(BTreeSet::from([source])),
+            sources,
             queryable: materialized.name.clone(),
             view,
         }

@@ -2,7 +2,13 @@
 use millstream_state::StoreKind;
 
 use super::{composite::key_of, timers::split};
-use crate::topology::Topology;
+use crate::{
+    serde::framing::Reader,
+    topology::{
+        Topology,
+        node::{Role, store_users},
+    },
+};
 
 /// Extracts the record key from `logged`, a key in the store's changelog. The caller uses the record key to check
 /// that the row is in the correct partition.
@@ -14,6 +20,13 @@ pub fn record_key(topology: &Topology, store: &str, logged: &[u8]) -> Option<Vec
     let store = topology.store_named(store)?;
     if store.assembler.is_some() {
         return key_of(logged);
+    }
+    let (nodes, name) = (&topology.inner.nodes, &store.spec.name);
+    if store.mover.is_some() && store_users(nodes, name).any(|n| nodes[n].role == Role::Requests) {
+        // A request ID is followed by the record key. The replies in the same task lack that key.
+        let mut row = Reader(logged);
+        let has_key = name.ends_with("-request-ids") && row.bytes().is_ok() && !row.is_empty();
+        return has_key.then(|| row.0.to_vec());
     }
     store.keys.as_ref().filter(|keys| keys.codec.is_unique())?;
     let suffix_bytes = match store.spec.kind {

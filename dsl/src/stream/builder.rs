@@ -87,8 +87,14 @@ impl StreamsBuilder {
         let (key, value) = consumed.serdes(&name, &mut inner);
         let source = consumed.configure(source_factory(key.clone(), value.clone(), consumed.extractor.clone()));
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
-        let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_source(name, topics.clone(), reset, source.clone());
+        let repartition = consumed.input_repartition(&name, key.clone(), value.clone());
+        let (source_name, stored_key) = (name.clone(), key.clone());
+        let name = repartition.as_ref().map_or(name, |topic| topic.source.clone());
+        let write = move |_: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
+            writer.add_source(&source_name, topics.clone(), reset, source.clone());
+            if let Some(topic) = &repartition {
+                topic.write(&source_name, &stored_key, writer);
+            }
         };
         let node = inner.add(&[Builder::ROOT], GraphNode::new(name.clone(), write));
         let types = std::any::type_name::<(K, V)>();
@@ -99,6 +105,7 @@ impl StreamsBuilder {
             max_ahead: consumed.max_ahead,
             handles_errors: consumed.errors.is_set(),
             cut_over: consumed.cut_over,
+            repartitions: consumed.repartitions,
             types,
         });
         KStream {

@@ -5,6 +5,7 @@ mod low_level;
 mod max_ahead;
 mod on_error;
 mod options;
+mod repartition;
 mod sink;
 mod source;
 mod timestamps;

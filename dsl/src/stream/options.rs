@@ -267,6 +267,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Returns the source factory, with its serdes resolved.
     #[track_caller]
     pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Arc<dyn SourceFactory> {
+        if self.repartitions && !self.is_global {
+            builder.violation(name, "Consumed::repartition() requires a StreamsBuilder");
+        }
         let (key, value) = self.serdes(name, builder);
         self.configure(source_factory(key, value, self.extractor.clone()))
     }
@@ -287,6 +290,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             serdes.or_insert_with(|| crate::serde::TopicSerdes::new(&key, &value));
         }
         self.declare_history(name, builder);
+        if self.repartitions && self.is_global {
+            builder.violation(name, "a global store reads all partitions: remove .repartition()");
+        }
         (key, value)
     }
 }

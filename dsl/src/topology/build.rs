@@ -54,6 +54,8 @@ fn merge_sources(builder: &mut Builder) {
             "set on_error and dead_letters on the first stream of its topics; they apply to all"
         } else if first.cut_over != source.cut_over {
             "another stream of its topics has a different history_before"
+        } else if first.repartitions != source.repartitions {
+            "only some streams of its topics repartition them: call .repartition() on the Consumed of each"
         } else if first.types != source.types {
             "another stream of its topics has different types"
         } else {

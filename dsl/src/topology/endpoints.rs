@@ -2,7 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    TopicRef, Topology,
+    Subtopology, TopicRef, Topology,
     node::{NodeKind, Role},
     source_errors::own_errors,
 };
@@ -59,14 +59,22 @@ impl Topology {
     /// Returns the sub-topologies that consist of a reply store, each with its topic of retries.
     pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
         self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
-            // Sources are sorted by name, so the `-reply` topic precedes the `-retries` topic. The sub-topology that
-            // reads the requests does not match this pattern, because the request topic is not internal.
-            [TopicRef::Internal(_), retries @ TopicRef::Internal(_)] => {
+            // Sources are sorted by name, so the `-reply` topic precedes the `-retries` topic.
+            [TopicRef::Internal(_), retries @ TopicRef::Internal(topic)]
+                if topic.name.ends_with("-retries-repartition") =>
+            {
                 let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);
                 has_replies.then_some((part.id, retries))
             }
             _ => None,
         })
+    }
+
+    /// Returns the topics that `Consumed::repartition` adds, each with the sub-topology that reads it.
+    pub fn input_repartitions(&self) -> impl Iterator<Item = (TopicRef, &Subtopology)> {
+        let nodes = self.inner.nodes.iter().enumerate();
+        let sources = nodes.filter(|(_, node)| node.role == Role::InputRepartition);
+        sources.filter_map(|(index, node)| node.source_topics().pop().zip(self.inner.subtopology_of(index)))
     }
 
     /// Returns whether a repartition topic is partitioned by input bytes.

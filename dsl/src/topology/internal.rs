@@ -22,6 +22,7 @@ pub(crate) struct StreamSource {
     pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) handles_errors: bool,
     pub(crate) cut_over: Option<i64>,
+    pub(crate) repartitions: bool,
     pub(crate) types: &'static str,
 }
 

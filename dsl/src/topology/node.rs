@@ -164,6 +164,8 @@ pub(crate) enum Role {
     Processor(Option<i64>),
     /// The source of a repartition topic that has a custom partitioner.
     CustomPartitioner,
+    /// The source of the topic that `Consumed::repartition` adds.
+    InputRepartition,
     /// A repartition sink that hashes keys with several encodings, and writes them with the serde that has read them.
     KeyPreservingSink,
 }

@@ -185,7 +185,7 @@ pub(in crate::runtime) fn partitions_added_error(detail: &str) -> Option<Error> 
         "the topic {topic} has {found} partitions, and the input of the application asks for {expected}: the \
          downstream state is spread over {found} partitions. {remedy}. To spread the state over {expected} partitions \
          instead, start under a new application ID with move_state_from; see docs/more-partitions.md. A topic of requests can \
-         grow only with such a move"
+         grow only with such a move, or with `.repartition()` on its Consumed"
     );
     Some(Error::new(ErrorKind::PartitionsAdded, message))
 }

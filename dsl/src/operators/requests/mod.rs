@@ -29,7 +29,7 @@ use crate::{
     store::Store,
     stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor},
     topology::{
-        Builder, GraphNode, StoreBuilder, TopologyWriter,
+        Builder, GraphNode, StoreBuilder, TopicRef, TopologyWriter,
         node::{NodeKind, Role},
         requests::RequestSource,
     },
@@ -132,6 +132,7 @@ impl StreamsBuilder {
         let topic = consumed.topics.single();
         let in_arrival_order = !matches!(consumed.extractor, TimestampExtractor::Custom(_));
         let max_ahead_ms = (in_arrival_order && consumed.max_ahead.is_none()).then_some(MAX_AHEAD_MS);
+        let warns_of_partition = !consumed.repartitions && !self.inner.borrow().event_time.exact;
         let input = self.stream(consumed);
         let builder = &mut *self.inner.borrow_mut();
         // Another stream of the topic would see every retry, so it must not share this source.
@@ -157,6 +158,7 @@ impl StreamsBuilder {
             topic,
             in_arrival_order,
             max_ahead_ms,
+            warns_of_partition,
             key,
             value,
             max_bytes: replies.max_request_bytes,
@@ -183,13 +185,14 @@ fn write_requests<K: 'static, V: 'static>(
     source: &RequestSource,
     checks: &Arc<RequestChecks<K, V>>,
 ) {
-    for parent in parents {
-        if let Some(node) = writer.nodes.iter_mut().find(|node| node.name == *parent)
-            && let NodeKind::Source { factory, .. } = &mut node.kind
-        {
-            *factory = checks.clone().wrap(factory.clone());
-        }
-        outbox::add_sinks(writer, parent, &source.reply_topics, None);
+    // The checks come before any repartition topic, which an unreadable request could not pass.
+    let topic = [TopicRef::External(checks.topic.clone())];
+    if let Some(node) = writer.nodes.iter_mut().rfind(|node| node.source_topics() == topic)
+        && let NodeKind::Source { factory, .. } = &mut node.kind
+    {
+        *factory = checks.clone().wrap(factory.clone());
+        let name = node.name.clone();
+        outbox::add_sinks(writer, &name, &source.reply_topics, None);
     }
     let admit = nodes::admit::<K, V>(checks.key.clone(), source.retries.clone());
     writer.add_processor(&source.admit, parents, admit);

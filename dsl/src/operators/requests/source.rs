@@ -26,6 +26,8 @@ pub(super) struct RequestChecks<K, V> {
     pub(super) in_arrival_order: bool,
     /// The limit for future timestamps. `None` if the source has its own limit or a custom event time.
     pub(super) max_ahead_ms: Option<i64>,
+    /// Whether a request in another partition than that of its key is neither repartitioned nor rejected.
+    pub(super) warns_of_partition: bool,
     pub(super) key: SharedSerde<K>,
     pub(super) value: SharedSerde<V>,
     pub(super) max_bytes: usize,
@@ -117,7 +119,8 @@ where
                 offset = cx.offset(),
                 count,
                 "requests in topic {topic} are not in the default partition of their key, so other callers split the \
-                 key's state, and their retries count again; with librdkafka, set partitioner=murmur2_random"
+                 key's state, and their retries count again; with librdkafka, set partitioner=murmur2_random, or \
+                 use Consumed::repartition()"
             );
         }
     }
@@ -172,7 +175,7 @@ impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
                 let reason = "the request has no valid event time, or one beyond max_ahead; check the caller's clock";
                 return self.reject(cx, &address, reason, raw.timestamp);
             }
-            if let Some(key) = raw.key {
+            if let Some(key) = raw.key.filter(|_| self.checks.warns_of_partition) {
                 self.check_partition(cx, key);
             }
         }

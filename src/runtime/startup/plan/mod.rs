@@ -77,7 +77,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         warnings: cx.connectors.warnings().collect(),
         migrations: Vec::new(),
     };
-    declare_existing(&mut plan.description, |topic| cx.facts.counts.get(topic).copied());
+    declare_existing(&mut plan.description, |topic| partitioning::count_to_keep(cx, topic));
     partitioning::check_keyed_inputs(cx, &mut plan)?;
     let group_changes = group::compare(cx, &mut plan);
     // While the previous version runs, it may still process the data that a change would put at risk.

@@ -13,6 +13,19 @@ use crate::{
     runtime::{control::status::partitions_added_error, startup::facts::Known},
 };
 
+/// Returns the partition count of an existing topic. A new topic of `Consumed::repartition` takes the count of the
+/// state that it feeds, because its source topic may have grown since that state was written.
+pub(super) fn count_to_keep(cx: Context<'_>, topic: &str) -> Option<i32> {
+    let (id, counts) = (&cx.config.application_id, &cx.facts.counts);
+    let of_state = || {
+        let mut inputs = cx.topology.input_repartitions();
+        let (_, reader) = inputs.find(|(input, _)| input.full_name(id) == topic)?;
+        let mut stores = reader.stores.iter();
+        stores.find_map(|store| counts.get(&store.changelog.as_ref()?.full_name(id)))
+    };
+    counts.get(topic).or_else(of_state).copied()
+}
+
 /// Returns the partition counts that the topics have, or will be created with.
 pub(super) fn counts(cx: Context<'_>, plan: &Plan) -> BTreeMap<String, i32> {
     let topics = plan
