@@ -206,7 +206,11 @@ impl Reader {
         };
         let options = graph_options(GraphPart::Source(&source.declared), settings.now_ms);
         let graph = source.topology.instantiate(environment, options);
-        let graph = graph.map_err(|e| Error::new(ErrorKind::Topology, e.message.clone()).caused_by(*e))?;
+        let mut graph = graph.map_err(|e| Error::new(ErrorKind::Topology, e.message.clone()).caused_by(*e))?;
+        // As in a task, a misplaced row must not advance the stamps. A warm start needs its time to apply the cut-over.
+        if settings.cut_over.is_none() {
+            source.topology.reject_misplaced(&mut graph, |_| settings.partitions);
+        }
         let stamps = |partition| (SourceStamps::new(settings.rank, partition, settings.now_ms), -1);
         Ok(Self {
             graph,
@@ -234,6 +238,7 @@ impl Reader {
         let record = row.record();
         // For the timestamp extractor, the wall-clock time is the row's own timestamp.
         self.graph.context().set_wall_clock(row.timestamp);
+        self.graph.set_partition(row.partition);
         let topic = Some(&*source.topic);
         let time = self
             .graph

@@ -178,7 +178,9 @@ impl<'a> Worker<'a> {
         let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
         let options = graph_options(GraphPart::Task(id.subtopology), resources.now_ms);
         let graph = plan.topology.instantiate(environment, options);
-        let graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
+        let mut graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
+        plan.topology
+            .reject_misplaced(&mut graph, |topic| plan.partitions.count_for(topic));
         self.connect_calls(&graph).map_err(|e| e.task(name.clone()))?;
         let inputs = plan.inputs_of(id);
         let topics = inputs.iter().map(|(topic, ..)| *topic).collect();

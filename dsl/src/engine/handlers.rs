@@ -64,6 +64,11 @@ pub trait DeserializationHandler: Send + Sync {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     fn on_deserialization_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
+    /// Whether the response is known to be `Fail`.
+    #[doc(hidden)]
+    fn always_fails(&self) -> bool {
+        false
+    }
 }
 /// Handles records on which an operator failed. Kafka Streams: `ProcessingExceptionHandler`.
 ///
@@ -190,7 +195,7 @@ macro_rules! log_handlers {
 }
 log_handlers!(
     ErrorHandler::on_error,
-    DeserializationHandler::on_deserialization_error,
+    DeserializationHandler::on_deserialization_error + always_fails,
     ProcessingHandler::on_processing_error + always_fails,
     ProductionHandler::on_production_error + always_fails
 );

@@ -29,6 +29,7 @@ pub(crate) mod marks;
 pub mod mutants;
 mod options;
 mod partitioning;
+pub(crate) mod placement;
 pub(crate) mod poll;
 mod punctuation;
 mod raw;

@@ -25,6 +25,17 @@ pub trait SourcePort {
     }
     /// Returns whether the bytes can be decoded.
     fn can_read(&self, cx: &TaskContext, record: &RawRecord<'_>) -> bool;
+    /// Passes a record that must not be processed to the handler. A request gets an error reply instead.
+    #[doc(hidden)]
+    fn refuse(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        error: Box<ProcessError>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        cx.deserialization_failed(error, raw, headers)
+    }
     /// Decodes and forwards. Advances the stream time of the task once the record has been read.
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
@@ -34,6 +45,15 @@ pub(crate) trait SourceWrapper {
     fn inner(&self) -> &dyn SourcePort;
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         self.inner().extract_timestamp(cx, raw, partition_time)
+    }
+    fn refuse(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        error: Box<ProcessError>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        self.inner().refuse(cx, raw, error, headers)
     }
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
@@ -52,6 +72,15 @@ impl<W: SourceWrapper> SourcePort for WrappedSource<W> {
     }
     fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
         self.0.inner().can_read(cx, raw)
+    }
+    fn refuse(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        error: Box<ProcessError>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        self.0.refuse(cx, raw, error, headers)
     }
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         self.0.intercept(cx, raw, timestamp, headers)

@@ -1,7 +1,7 @@
 //! Type-erased serdes, for code that looks them up by topic.
 use std::{any::Any, sync::Arc};
 
-use super::SharedSerde;
+use super::{SharedSerde, write_key};
 
 /// A serde whose type is known only at run time. Not a stable interface.
 #[doc(hidden)]
@@ -26,12 +26,33 @@ impl AnyTypeSerde {
     }
 }
 
+/// What a key serde knows about serialized keys.
+pub(crate) trait KeyBytes: Send + Sync {
+    /// Returns the part of a key that selects its partition.
+    fn hashed<'a>(&self, key: &'a [u8]) -> &'a [u8];
+    /// Returns the key as the serde writes it, if that is possible and can give other bytes.
+    fn reencoded(&self, key: &[u8]) -> Option<Vec<u8>>;
+}
+
+impl<K: 'static> KeyBytes for SharedSerde<K> {
+    fn hashed<'a>(&self, key: &'a [u8]) -> &'a [u8] {
+        self.partition_bytes(key).unwrap_or(key)
+    }
+
+    fn reencoded(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        (!self.has_unique_encoding() && write_key(&**self, &self.deserialize(key).ok()?, &mut bytes).ok()?)
+            .then_some(bytes)
+    }
+}
+
 /// The serdes of a source or a sink. Not a stable interface.
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct TopicSerdes {
     pub key: AnyTypeSerde,
     pub value: AnyTypeSerde,
+    pub(crate) key_bytes: Arc<dyn KeyBytes>,
 }
 
 #[doc(hidden)]
@@ -40,6 +61,7 @@ impl TopicSerdes {
         Self {
             key: AnyTypeSerde::new(key.clone()),
             value: AnyTypeSerde::new(value.clone()),
+            key_bytes: Arc::new(key.clone()),
         }
     }
 }

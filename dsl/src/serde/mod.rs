@@ -28,6 +28,7 @@ use millstream_state::Headers;
 
 pub use default::DefaultSerde;
 pub(crate) use default::{default_serde_of, scalar_serde_of};
+pub(crate) use erased::KeyBytes;
 #[doc(hidden)]
 pub use erased::{AnyTypeSerde, TopicSerdes};
 pub(crate) use grouped_change::{GroupedChange, GroupedChangeSerde};

@@ -26,6 +26,7 @@ mod naming;
 pub(crate) mod node;
 mod optimize;
 mod origin;
+mod placement;
 pub(crate) mod requests;
 mod serdes;
 mod source_errors;
@@ -64,6 +65,8 @@ pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 pub use node::{SinkTarget, SourceTopics};
 pub use origin::StoreOrigin;
+#[doc(hidden)]
+pub use placement::PlacedInput;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
 pub use store::StoreDefinition;

@@ -22,11 +22,16 @@ impl SourceCounts {
         }
     }
 
+    /// Returns the partition count of a source topic, or zero.
+    pub(in crate::runtime) fn of(&self, topic: &str) -> i32 {
+        let found = self.counts.iter().find(|(name, _)| name == topic);
+        found.map_or(0, |(_, count)| *count)
+    }
+
     /// Returns the highest known partition count among the source topics of a sub-topology, or zero.
     pub(in crate::runtime) fn partitions(&self, subtopology: &Subtopology) -> i32 {
-        let is_read = |name: &str| subtopology.sources.iter().any(|topic| **topic.name() == *name);
-        let counts = self.counts.iter().filter(|(name, _)| is_read(name));
-        counts.map(|(_, count)| *count).max().unwrap_or(0)
+        let counts = subtopology.sources.iter().map(|topic| self.of(topic.name()));
+        counts.max().unwrap_or(0)
     }
 
     /// Creates a task's `Placement`. It samples the input records of joins, and checks that each sampled record is in
@@ -38,10 +43,10 @@ impl SourceCounts {
             .filter(|group| group.len() > 1)
             .flatten();
         let count = joined.filter_map(|source| match subtopology.sources.get(*source)? {
-            TopicRef::External(name) => self.counts.iter().find(|(known, _)| **known == **name),
+            TopicRef::External(name) => Some(self.of(name)),
             TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
         });
-        let partitions = count.map(|(_, count)| *count).max().unwrap_or(0);
+        let partitions = count.max().unwrap_or(0);
         Placement::new(partition, partitions, &subtopology.copartition_groups)
     }
 

@@ -162,6 +162,21 @@ impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
         }
     }
 
+    fn refuse(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        error: Box<ProcessError>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        let Some(id) = request_id(headers) else {
+            return self.inner.refuse(cx, raw, error, headers);
+        };
+        let mut address = Address::from_headers(headers, &id);
+        let reason = address.check_ids(&id).err().unwrap_or(error.message);
+        self.reject(cx, &address, &reason, raw.timestamp)
+    }
+
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if let Some(id) = request_id(headers) {
             let mut address = Address::from_headers(headers, &id);

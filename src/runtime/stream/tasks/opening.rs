@@ -197,8 +197,7 @@ impl TaskManager {
 
     fn build(&mut self, id: TaskId, opened: OpenedTask, now: Now) -> Result<(Task, Vec<ChangelogBackfill>)> {
         let unknown = "the group assigned a task this topology does not have";
-        let subtopology = self.subtopology(id);
-        let subtopology = subtopology.ok_or_else(|| Error::new(ErrorKind::Topology, unknown))?;
+        let subtopology = (self.subtopology(id)).ok_or_else(|| Error::new(ErrorKind::Topology, unknown))?;
         let application_id = &self.cx.config.application_id;
         let full = |topic: &TopicRef| -> Arc<str> { topic.full_name(application_id).into() };
         let sinks = subtopology.sinks.iter().map(full).collect();
@@ -243,7 +242,8 @@ impl TaskManager {
         };
         let options = graph_options(self.graph_part(id, &opened.inputs), &self.cx);
         let graph = self.cx.topology.instantiate(environment, options);
-        let graph = graph.map_err(|error| task_build_error(*error, name))?;
+        let mut graph = graph.map_err(|error| task_build_error(*error, name))?;
+        (self.cx.topology).reject_misplaced(&mut graph, |topic| self.cx.sources.of(topic));
         let mut task = Task::open(TaskParts {
             id,
             graph,

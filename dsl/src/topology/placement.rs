@@ -1,0 +1,114 @@
+//! Finds the source topics whose records an exact topology requires in the default partition of their key.
+//!
+//! These are the topics that reach a reader or writer of a store before any repartition topic. Global stores and the
+//! records that an async operator holds do not depend on the partition. An exact topology reads no pattern.
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    rc::Rc,
+    sync::Arc,
+};
+
+use super::{
+    OffsetReset, Subtopology, TopicRef, Topology,
+    growth::stateful_inputs,
+    node::{Node, Role, depth_first_upstream, descendants, is_internal, store_users, topic_readers, topics_read},
+    source_errors::own_errors,
+};
+use crate::{
+    engine::{Handlers, TaskGraph, WrappedSource, murmur2, placement::PlacedSource},
+    serde::KeyBytes,
+};
+
+/// A source topic whose partitions divide state. Not a stable interface.
+#[doc(hidden)]
+pub struct PlacedInput<'a> {
+    pub topic: &'a TopicRef,
+    pub reset: OffsetReset,
+    pub cut_over: Option<i64>,
+    keys: &'a Arc<dyn KeyBytes>,
+    nodes: &'a [Node],
+    source: usize,
+}
+
+#[doc(hidden)]
+impl PlacedInput<'_> {
+    pub fn hash(&self, key: &[u8]) -> u32 {
+        murmur2(self.keys.hashed(key))
+    }
+
+    /// Returns the hash of the key as the application encodes it, if that can differ.
+    pub fn reencoded_hash(&self, key: &[u8]) -> Option<u32> {
+        let key = catch_unwind(AssertUnwindSafe(|| self.keys.reencoded(key))).ok()??;
+        Some(self.hash(&key))
+    }
+
+    /// Whether any misplaced record is known to stop its task.
+    pub fn always_fails(&self, handlers: &Handlers) -> bool {
+        let source = &self.nodes[self.source];
+        let has_handler = own_errors(source).is_some_and(|errors| errors.handler.is_some());
+        let has_requests = source.children.iter().any(|n| self.nodes[*n].role == Role::Requests);
+        handlers.deserialization.always_fails() && !has_handler && !has_requests && self.cut_over.is_none()
+    }
+
+    /// Returns the other topics whose keys meet those of this one in a store.
+    pub fn joined_topics(&self) -> Vec<TopicRef> {
+        let nodes = self.nodes;
+        let stores = descendants(nodes, self.source)
+            .into_iter()
+            .flat_map(|n| &nodes[n].stores);
+        let users = stores.flat_map(|store| store_users(nodes, store)).collect();
+        let mut topics = topics_read(nodes, depth_first_upstream(nodes, users));
+        // A foreign-key response returns to the partition of its subscription, however the key is encoded.
+        let is_response = |topic: &TopicRef| topic.name().to_lowercase().contains("-subscription-response-");
+        topics.retain(|topic| topic != self.topic && !is_response(topic));
+        topics
+    }
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// Returns the source topics whose misplaced records are rejected.
+    pub fn placed_inputs(&self) -> impl Iterator<Item = PlacedInput<'_>> {
+        self.subtopologies().iter().flat_map(|part| self.placed_inputs_of(part))
+    }
+
+    fn placed_inputs_of<'a>(&'a self, part: &'a Subtopology) -> Vec<PlacedInput<'a>> {
+        let data = &*self.inner;
+        if !data.event_time.exact {
+            return Vec::new();
+        }
+        let (stateful, sources) = (stateful_inputs(self, part), part.sources.iter().zip(&part.resets));
+        let placed = sources.filter(|(topic, _)| !is_internal(topic) && stateful.contains(topic));
+        let inputs = placed.filter_map(|(topic, reset)| {
+            Some(PlacedInput {
+                topic,
+                reset: reset.unwrap_or(OffsetReset::Earliest),
+                cut_over: data.history.cut_over.filter(|_| data.history.covers(topic)),
+                keys: &data.source_serdes.get(topic.name())?.key_bytes,
+                nodes: &data.nodes,
+                source: topic_readers(&data.nodes, topic).next()?,
+            })
+        });
+        inputs.collect()
+    }
+
+    /// Makes the sources of a task reject misplaced records. `partitions` returns the partition count of a topic.
+    pub fn reject_misplaced(&self, graph: &mut TaskGraph, partitions: impl Fn(&str) -> i32) {
+        let topics = &graph.source_topics;
+        let is_own = |part: &&Subtopology| topics.first().is_some_and(|topic| part.sources.contains(topic));
+        let own = self.subtopologies().iter().filter(is_own);
+        for input in own.flat_map(|part| self.placed_inputs_of(part)) {
+            if let partitions @ 2.. = partitions(input.topic.name())
+                && let Some((_, entry)) = (topics.iter().zip(&mut graph.entries)).find(|(t, _)| *t == input.topic)
+            {
+                entry.port = Rc::new(WrappedSource(PlacedSource {
+                    name: input.nodes[input.source].name.clone(),
+                    inner: entry.port.clone(),
+                    keys: input.keys.clone(),
+                    partitions,
+                    cut_over: input.cut_over.unwrap_or(0),
+                }));
+            }
+        }
+    }
+}
