@@ -30,6 +30,7 @@ pub(super) enum Unknown {
     Count(Counted),
     Placement,
     KeySamples,
+    InputSamples,
     Unconvertible,
     Histories,
 }
@@ -85,6 +86,27 @@ pub(super) struct KeySamples {
     pub(super) unreadable: BTreeSet<String>,
 }
 
+/// The sampled records of a source topic that are not in the default partition of their key.
+#[derive(Default)]
+pub(super) struct MisplacedInput {
+    /// The hashes of their keys.
+    pub(super) keys: BTreeSet<u32>,
+    /// Their number, by partition.
+    pub(super) records: BTreeMap<i32, usize>,
+}
+
+/// The next unprocessed records and the most recent ones of a source topic.
+#[derive(Default)]
+pub(super) struct InputSample {
+    /// The number of records with a key, by partition.
+    pub(super) keyed: BTreeMap<i32, usize>,
+    pub(super) misplaced: MisplacedInput,
+    /// Whether a task has yet to read one of `misplaced`.
+    pub(super) has_unprocessed: bool,
+    /// The records that are misplaced only by the key as the application encodes it.
+    pub(super) reencoded: MisplacedInput,
+}
+
 /// The source topics whose history is not loaded yet, each with what prevents the load.
 pub(super) type UnloadedHistories = Vec<(String, Result<()>)>;
 
@@ -108,6 +130,8 @@ pub(super) struct Facts {
     pub(super) counted: BTreeMap<Counted, usize>,
     pub(super) placement: Option<Placement>,
     pub(super) key_samples: Option<KeySamples>,
+    /// The samples by source topic, or why an application that has run before could not take them.
+    pub(super) input_samples: Option<Result<BTreeMap<String, InputSample>>>,
     /// The stores with outdated keys that no task can convert.
     pub(super) unconvertible: Option<BTreeSet<String>>,
     pub(super) histories: Option<UnloadedHistories>,

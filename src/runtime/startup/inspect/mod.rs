@@ -2,6 +2,7 @@
 
 mod encodings;
 mod input_partitioning;
+mod input_samples;
 mod placement;
 pub(super) mod protocol;
 pub(super) mod sources;
@@ -132,6 +133,7 @@ impl<'a> Inspector<'a> {
                 facts.placement = Some(placement);
             }
             Unknown::KeySamples => facts.key_samples = Some(encodings::sample_keys(session, &topology).await?),
+            Unknown::InputSamples => facts.input_samples = Some(input_samples::take(session, &topology).await?),
             Unknown::Unconvertible => {
                 facts.unconvertible = Some(encodings::find_unconvertible(session, &topology).await?)
             }

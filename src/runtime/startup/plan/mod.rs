@@ -5,6 +5,7 @@ mod backfills;
 mod group;
 mod keys;
 mod partitioning;
+mod producers;
 mod record;
 mod report;
 mod returning;
@@ -101,6 +102,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         backfills::check(&review, placement, &corrections, &mut plan)?;
     }
     keys::check_placement(cx, placement, &mut plan)?;
+    producers::check(cx, &mut plan)?;
     plan.actions
         .push(Action::RequestOutputTopics(output_topics(cx.topology)));
     for (topic, verdict) in cx.facts.histories.as_ref().ok_or(Unknown::Histories)? {
