@@ -18,6 +18,7 @@ mod deferred_results;
 mod deprecated_names;
 mod due_work;
 mod early_queries;
+mod exact;
 mod failures;
 mod final_results;
 mod foreign_key_deletions;

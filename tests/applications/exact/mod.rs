@@ -1,0 +1,3 @@
+//! Topologies of `StreamsBuilder::exact()`.
+
+mod placement;
