@@ -147,7 +147,7 @@ fn only_exact_sources_that_reach_a_store_are_checked() {
         (StreamsBuilder::new(), &[]),
     ] {
         let table = builder.table::<String, i64>("table");
-        let joined = builder.stream(source()).join_table(&table, |a, b| a + b);
+        let joined = builder.stream(source()).join(&table, |a, b| a + b);
         joined.merge(&builder.stream::<String, i64>("stateless")).to("out");
         let topology = builder.build().unwrap();
         assert_eq!(
@@ -254,10 +254,7 @@ async fn another_key_encoding_is_rejected_only_in_a_join() {
             let pairs = |topic: &str| Consumed::<(i64, i64), i64>::topic(topic).key_serde(json());
             let table = builder.table_with(pairs("in"), "rows");
             if is_joined {
-                builder
-                    .stream(pairs("other"))
-                    .join_table(&table, |a, b| a + b)
-                    .to("out");
+                builder.stream(pairs("other")).join(&table, |a, b| a + b).to("out");
             }
         });
         let plan = env.app().dry_run_on(env.cluster.clone(), topology).await.unwrap();

@@ -26,7 +26,11 @@ pub(super) async fn take(
     topology: &Topology,
 ) -> AttemptResult<Result<BTreeMap<String, InputSample>>> {
     let topics = Vec::from_iter(topology.placed_inputs().map(|input| input.topic.name().to_string()));
-    let (committed, mut samples) = (session.last_committed(&topics).await?, BTreeMap::new());
+    let (mut committed, mut samples) = (session.last_committed(&topics).await?, BTreeMap::new());
+    if let Some(old) = session.config.move_state_from.as_ref().filter(|_| committed.is_empty()) {
+        // A dry run has not copied the offsets.
+        committed = session.committed(old)?;
+    }
     for (topic, input) in topics.into_iter().zip(topology.placed_inputs()) {
         match sample(session, &input, &committed).await {
             // An offline partition must not prevent a restart. The tasks check every record anyway.
