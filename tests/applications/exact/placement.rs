@@ -47,12 +47,12 @@ fn service(source: Source) -> Topology {
 }
 
 /// Replays rows of the key `a`, each with its value and shift. Returns the output and the number of skipped rows.
-fn replay(topology: &Topology, rows: &[(Option<i64>, i32)]) -> millstream::Result<(Vec<Option<i64>>, u64)> {
-    let rows = Vec::from_iter((1..).zip(rows).map(|(time, (value, shift))| {
+fn replay(topology: &Topology, rows: &'static [(Option<i64>, i32)]) -> millstream::Result<(Vec<Option<i64>>, u64)> {
+    let rows = (1..).zip(rows).map(|(time, (value, shift))| {
         let mut row = Row::new(Some("a".to_owned()), *value, time);
         row.partition = Some(partition("a", *shift));
         row
-    }));
+    });
     let (input, out) = (
         MemoryInput::<_, String, i64>::new(rows),
         MemoryOutput::<String, i64>::new(),
