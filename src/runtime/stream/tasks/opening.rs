@@ -259,9 +259,7 @@ impl TaskManager {
         task.start_timers(&collector);
         task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);
         task.start_history(&self.cx.topology, &opened.checked_logs.history_ends);
-        for input in 0..task.inputs() {
-            task.assign(input, self.consumer.as_mut())?;
-        }
+        (0..task.inputs()).try_for_each(|input| task.assign(input, self.consumer.as_mut()))?;
         let changelogs = self.preparation.plan_changelogs(&mut task, opened.tables, &collector);
         Ok((task, changelogs))
     }
