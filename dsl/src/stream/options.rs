@@ -85,6 +85,7 @@ pub struct Consumed<K, V> {
     pub(crate) errors: SourceErrors,
     pub(crate) cut_over: Option<i64>,
     pub(crate) is_global: bool,
+    pub(crate) repartitions: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
     /// Registers the types' default serdes with the builder, if they are known to have them.
@@ -103,6 +104,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             errors: SourceErrors::default(),
             cut_over: None,
             is_global: false,
+            repartitions: false,
             reset: None,
             name: Named::default(),
             register_default_serdes: None,
@@ -212,6 +214,27 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self.reset = Some(reset);
         self
     }
+    /// Sends the records through a repartition topic before any operator sees them. Use it if the producers do not
+    /// partition keys with murmur2, as Java's do, or if the topic has gained partitions. librdkafka and the clients
+    /// built on it default to CRC32. Default: each record is processed in the partition that it was written to.
+    ///
+    /// It applies to streams, tables and requests. `build()` rejects it for a global store and in a `TopologyBuilder`.
+    /// Tombstones and records without a key are kept. A table then always has its own changelog.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").repartition());
+    /// payments.group_by_key().count_with("counts");
+    /// assert!(builder.build()?.describe().contains("payments-input"));
+    /// # Ok::<(), BuildError>(())
+    /// ```
+    #[must_use]
+    pub fn repartition(mut self) -> Self {
+        self.repartitions = true;
+        self
+    }
     /// Sets the name of the source. Default: a generated name.
     ///
     /// ```
@@ -248,6 +271,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Returns the source factory, with its serdes resolved.
     #[track_caller]
     pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Arc<dyn SourceFactory> {
+        if self.repartitions && !self.is_global {
+            builder.violation(name, "Consumed::repartition() requires a StreamsBuilder");
+        }
         let (key, value) = self.serdes(name, builder);
         self.configure(source_factory(key, value, self.extractor.clone()))
     }
@@ -268,6 +294,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             serdes.or_insert_with(|| crate::serde::TopicSerdes::new(&key, &value));
         }
         self.declare_history(name, builder);
+        if self.repartitions && self.is_global {
+            builder.violation(name, "a global store reads all partitions: remove .repartition()");
+        }
         (key, value)
     }
 }

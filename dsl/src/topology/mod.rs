@@ -28,6 +28,7 @@ mod naming;
 pub(crate) mod node;
 mod optimize;
 mod origin;
+mod placement;
 pub(crate) mod requests;
 mod risk;
 mod serdes;
@@ -68,6 +69,8 @@ pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 pub use node::{SinkTarget, SourceTopics};
 pub use origin::StoreOrigin;
+#[doc(hidden)]
+pub use placement::PlacedInput;
 pub use risk::Risk;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;

@@ -2,6 +2,7 @@
 
 mod custom_windows;
 mod implied;
+mod placement;
 mod rejections;
 mod retractions;
 mod skipped_rows;

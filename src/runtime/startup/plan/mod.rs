@@ -5,6 +5,7 @@ mod backfills;
 mod group;
 mod keys;
 mod partitioning;
+mod producers;
 mod record;
 mod report;
 mod returning;
@@ -86,7 +87,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     for message in cx.connectors.warnings().chain(topic_settings) {
         plan.add_hazard(ErrorKind::Configuration, message);
     }
-    declare_existing(&mut plan.description, |topic| cx.facts.counts.get(topic).copied());
+    declare_existing(&mut plan.description, |topic| partitioning::count_to_keep(cx, topic));
     partitioning::check_keyed_inputs(cx, &mut plan)?;
     let group_changes = group::compare(cx, &mut plan);
     // While the previous version runs, it may still process the data that a change would put at risk.
@@ -98,6 +99,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     let unconvertible = cx.facts.unconvertible.as_ref().ok_or(Unknown::Unconvertible)?;
     let histories = cx.facts.histories.as_ref().ok_or(Unknown::Histories)?;
     plan.topology = placement.topology.clone();
+    producers::check(cx, &mut plan)?;
     if cx.facts.has_group_admin {
         let review = Review::new(cx)?;
         review.judge(&mut plan)?;
