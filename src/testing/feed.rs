@@ -125,7 +125,8 @@ fn send_times(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> 
 fn send(producer: &mut dyn Producer, input: &Input) -> Result<i32> {
     let topic = producer.topic(&input.topic)?;
     let partitions = producer.partition_count(topic)?;
-    let partition = input.key.as_deref().map_or(0, |key| partition_of(key, partitions));
+    let by_key = input.key.as_deref().map_or(0, |key| partition_of(key, partitions));
+    let partition = input.partition.unwrap_or(by_key);
     producer.send(&ProducerRecord {
         topic,
         partition,

@@ -113,6 +113,8 @@ pub(super) struct Input {
     pub(super) timestamp: Option<i64>,
     /// `None` picks a random time in the fault period.
     pub(super) written_at: Option<Duration>,
+    /// `None` partitions by key, as in Java.
+    pub(super) partition: Option<i32>,
 }
 
 impl Input {
@@ -279,6 +281,7 @@ impl Simulator {
                     headers: Vec::new(),
                     timestamp,
                     written_at: None,
+                    partition: None,
                 }),
                 (Err(e), _) | (_, Err(e)) => {
                     self.plan
@@ -307,6 +310,16 @@ impl Simulator {
     pub fn written_at(mut self, time: Duration) -> Self {
         if let Some(input) = self.plan.input.last_mut() {
             input.written_at = Some(time);
+        }
+        self
+    }
+
+    /// Sets the partition of the record that was added last. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_partition(mut self, partition: i32) -> Self {
+        if let Some(input) = self.plan.input.last_mut() {
+            input.partition = Some(partition);
         }
         self
     }
