@@ -262,6 +262,10 @@ fn run_seeds(options: &Options) -> bool {
         if mode == Mode::Changes {
             println!("{}", tally.verdicts);
         }
+        for (outcome, count) in &tally.outcomes {
+            let percent = 100.0 * *count as f64 / tally.runs as f64;
+            println!("  {count:>10}  {percent:>5.1} %  {outcome}");
+        }
     }
     verdict(options, &tally)
 }

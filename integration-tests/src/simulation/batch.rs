@@ -48,6 +48,8 @@ pub struct Totals {
     pub pairs: Pairs,
     /// The accepted and rejected deployments of those topologies.
     pub verdicts: Verdicts,
+    /// The number of passing seeds of the mode `exact` with each edit, accepted risk and kind of input.
+    pub outcomes: BTreeMap<String, u64>,
     /// For each failed seed, `(scenario name, description of the violation)`.
     pub failures: BTreeMap<u64, (String, String)>,
 }
@@ -160,6 +162,7 @@ impl Totals {
             let run = combination.run(false).map(|[live, (backlog, compared)]| {
                 self.add_run(&live.0, live.1 + compared);
                 self.pairs.merge(combination.pairs());
+                merge_counts(&mut self.outcomes, combination.outcomes());
                 self.verdicts.merge(combination.verdicts(&live.0));
                 self.verdicts.merge(combination.verdicts(&backlog));
                 Ok(backlog)
@@ -201,6 +204,7 @@ impl Totals {
         self.failures.extend(other.failures);
         self.pairs.merge(other.pairs);
         self.verdicts.merge(other.verdicts);
+        merge_counts(&mut self.outcomes, other.outcomes);
         merge_counts(&mut self.happened, other.happened);
         merge_counts(&mut self.scenarios, other.scenarios);
         merge_counts(&mut self.checked, other.checked);

@@ -278,6 +278,17 @@ fn ordered_combinations_equal_the_model() {
 }
 
 #[test]
+fn exact_combinations_are_rejected_or_equal_the_model() {
+    let first = Mode::Exact.first_seed();
+    let tally = run_without_failure(first..first + 30);
+    assert!(tally.compared > 300, "only {} results", tally.compared);
+    assert!(tally.happened.contains_key("input of an aborted transaction"));
+    for outcome in ["ran unedited", "ran after an edit", "edit: repartition the source"] {
+        assert!(tally.outcomes.contains_key(outcome), "{:?}", tally.outcomes);
+    }
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }

@@ -102,6 +102,11 @@ impl Stage<'_> {
         self.0.instances.get(instance).is_none_or(Instance::is_down)
     }
 
+    /// Returns whether an instance has passed start-up. It need not have joined the group.
+    pub fn has_started(&self, instance: usize) -> bool {
+        self.0.instances.get(instance).is_some_and(Instance::is_up)
+    }
+
     /// Returns whether the instance is in the state `Running`.
     pub fn is_running(&self, instance: usize) -> bool {
         self.0.instances.get(instance).is_some_and(Instance::is_running)

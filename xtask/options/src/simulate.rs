@@ -35,7 +35,7 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
     pub combinations: bool,
     /// With --combinations: run only this mode.
-    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves"])]
+    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves", "exact"])]
     pub mode: Option<String>,
     /// Print the topology and the input of the first seed of a combination, and a minimal case if it fails.
     #[arg(long, conflicts_with = "trace")]

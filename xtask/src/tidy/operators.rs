@@ -15,11 +15,10 @@ const TYPES: [&str; 3] = ["KStream<", "KTable<", "KGrouped"];
 const STATELESS: &str = "drop_null_keys filter_map filter_map_values filter_not flat_map for_each name peek print \
     queryable queryable_store_name split store_name to_dynamic with_timestamps";
 /// Operators that are left out, with the reason.
-const EXEMPT: [(&str, &str); 5] = [
+const EXEMPT: [(&str, &str); 4] = [
     ("count", "an `aggregate` with a fixed function"),
     ("for_each_async", "a `map_values_async` without output"),
-    ("join_global", "its results depend on processing time"),
-    ("left_join_global", "its results depend on processing time"),
+    ("join_global", "a `left_join_global` that drops unmatched records"),
     (
         "reply",
         "its input has headers and retries, which the suite `requests` draws",

@@ -9,6 +9,7 @@ use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, gua
 use super::build::{self, MAX_DELAY_MS};
 use super::change::discard;
 use super::compare::compare;
+use super::exact::producers;
 use super::ingress;
 use super::model::{self, Results};
 use super::plan::{APPLICATION, Contract, Op, Plan, source_topic};
@@ -44,8 +45,9 @@ impl Case<'_> {
     /// starts with the simulator's trace.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
         let mut draw = SeedRng::new(self.seed ^ (self.arrival as u64 + 1) << 32);
-        let origin = if self.plan.warm_start.is_some() {
+        let origin = if self.plan.warm_start.is_some() || self.plan.exact.is_some() {
             // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
+            // So must the valid input of an exact topology, which would otherwise go to the handler.
             NOW_MS - 2 * HOUR_MS
         } else if self.arrival == Arrival::Live {
             NOW_MS
@@ -112,18 +114,18 @@ impl Case<'_> {
     }
 
     fn config(&self, id: &str, draw: &mut SeedRng) -> StreamsConfig {
-        StreamsConfig::new(id)
+        let config = StreamsConfig::new(id)
             .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
             .commit_when_idle(commits_when_idle(self.seed))
             .rebalance_timeout(REBALANCE_TIMEOUT)
             .repartition_purge_interval(seconds(1))
             .stream_threads(pick(draw, &[1, 1, 1, 2]))
-            .buffered_records_per_partition(pick(draw, &[2, 20, 1_000]))
-            .record_cache_bytes(if self.plan.caches {
-                pick(draw, &[1 << 10, 1 << 20])
-            } else {
-                0
-            })
+            .buffered_records_per_partition(pick(draw, &[2, 20, 1_000]));
+        match (&self.plan.exact, self.plan.caches) {
+            (Some(_), _) => config,
+            (None, true) => config.record_cache_bytes(pick(draw, &[1 << 10, 1 << 20])),
+            (None, false) => config.record_cache_bytes(0),
+        }
     }
 
     fn faults(&self) -> Faults {
@@ -148,7 +150,10 @@ impl Case<'_> {
             in_group(self.config(APPLICATION, draw), protocol, standbys),
             self.versions(),
         );
-        let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version.exactly_once));
+        let config = |version: &Plan| match version.exact {
+            Some(_) => config.clone(),
+            None => config.clone().processing_guarantee(guarantee(version.exactly_once)),
+        };
         let topology = build::topology(&versions[0], origin)?;
         let mut simulator = match plan.earlier_nodes {
             Some(nodes) => Simulator::new(config(plan), build::earlier_topology(plan, nodes, origin)?)
@@ -186,16 +191,7 @@ impl Case<'_> {
                 .record_cost(millis(pick(draw, &[10, 30, 60])))
                 .faults(crashes());
         }
-        let outputs = versions.iter().map(|version| version.with_branch().outputs());
-        for (_, topic, _) in outputs.max_by_key(Vec::len).unwrap_or_default() {
-            simulator = simulator.topic(topic, plan.output_partitions);
-        }
-        if versions[0].counter.is_some() {
-            simulator = simulator.topic(discard::COUNTS, 1);
-        }
-        for source in plan.sources() {
-            simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
-        }
+        let simulator = with_topics(simulator, plan, &versions, origin);
         Ok(self.feed(
             ingress::prepare(simulator, plan, origin),
             draw,
@@ -233,6 +229,10 @@ impl Case<'_> {
                     .map_or(written, millis),
                 None => written,
             };
+            if plan.exact.is_some() {
+                simulator = producers::feed(simulator, plan, record, (origin, written));
+                continue;
+            }
             let node = &plan.nodes[record.source];
             if matches!(node.op, Op::Source { .. }) {
                 simulator = ingress::feed(simulator, plan, (number, record), (origin, written));
@@ -251,6 +251,21 @@ impl Case<'_> {
         }
         simulator
     }
+}
+
+/// Creates the input and output topics of all `versions` of a plan, and fills its global tables.
+pub(super) fn with_topics(mut simulator: Simulator, plan: &Plan, versions: &[Plan], origin: i64) -> Simulator {
+    let outputs = versions.iter().map(|version| version.with_branch().outputs());
+    for (_, topic, _) in outputs.max_by_key(Vec::len).unwrap_or_default() {
+        simulator = simulator.topic(topic, plan.output_partitions);
+    }
+    if versions[0].counter.is_some() {
+        simulator = simulator.topic(discard::COUNTS, 1);
+    }
+    for source in plan.sources() {
+        simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
+    }
+    producers::fill_global_tables(simulator, plan, origin)
 }
 
 fn crashes() -> Faults {

@@ -19,6 +19,9 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
     // With `NoLoss`, `ids` has the bit sets of all input IDs that were `[found, expected]` in any output.
     let (mut compared, mut ids, mut is_closed) = (0, [0, 0], false);
     for (node, topic, defined) in plan.outputs() {
+        if defined == Defined::Nothing {
+            continue;
+        }
         let decode_record = |r: &SeenRecord| {
             (
                 decode_number(r.key.as_deref()),

@@ -35,12 +35,14 @@ impl Ingress {
     pub(super) fn of(seed: u64, plan: &Plan) -> Option<Self> {
         let bits = if seed % 5 == 1 { seed / 5 % 7 + 1 } else { 0 };
         let is_plain = plan.warm_start.is_none() && plan.earlier_nodes.is_none() && plan.change.is_none();
-        (is_plain && (bits > 0 || (seed % 20 == 3 && plan.grows_to.is_none()))).then_some(Self {
-            retries: bits & 1 != 0,
-            unreadable: bits & 2 != 0,
-            rules: bits & 4 != 0,
-            adapters: bits == 0,
-        })
+        (is_plain && plan.exact.is_none() && (bits > 0 || (seed % 20 == 3 && plan.grows_to.is_none()))).then_some(
+            Self {
+                retries: bits & 1 != 0,
+                unreadable: bits & 2 != 0,
+                rules: bits & 4 != 0,
+                adapters: bits == 0,
+            },
+        )
     }
 
     pub(super) fn rules(self, builder: &StreamsBuilder) -> Option<GlobalKTable<i64, i64>> {

@@ -11,6 +11,7 @@ mod compare;
 mod coverage;
 mod draw;
 mod driver;
+mod exact;
 mod functions;
 mod growth;
 mod ingress;
@@ -19,6 +20,7 @@ mod plan;
 mod replay;
 mod warm_start;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use millstream::testing::{Faults, Run, Simulator};
@@ -35,7 +37,9 @@ use plan::{CLOSING_KEY, Contract, Plan};
 /// The lowest seed that belongs to a mode. The seed ranges of the modes follow each other from here.
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 8;
-/// The modes in the order of their seed ranges. Tests name seeds, so this order must not change.
+/// The other modes fill the range up to the operator suites, so this one takes half of the last mode's seeds.
+const EXACT_SEEDS: Range<u64> = FIRST_SEED + CLASSIC_SEEDS - SEEDS_PER_MODE / 2..FIRST_SEED + CLASSIC_SEEDS;
+/// The other modes in the order of their seed ranges. Tests name seeds, so this order must not change.
 const MODES_BY_SEED: [Mode; 8] = [
     Mode::Ordered,
     Mode::Replay,
@@ -71,11 +75,13 @@ pub enum Mode {
     Changes,
     /// The state moves from 2 or 4 to 6 partitions, with crashes: the results are those of a run that never moved.
     Moves,
+    /// `exact()` with any topology and faulty producers: after the edits that rejections suggest, the results are the model's.
+    Exact,
 }
 
 impl Mode {
     /// All modes.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
@@ -84,16 +90,23 @@ impl Mode {
         Self::Replay,
         Self::Changes,
         Self::Moves,
+        Self::Exact,
     ];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
+        if EXACT_SEEDS.contains(&seed) {
+            return Some(Self::Exact);
+        }
         let index = seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE;
         MODES_BY_SEED.get(index as usize).copied()
     }
 
     /// Returns the first seed of the mode.
     pub fn first_seed(self) -> u64 {
+        if self == Self::Exact {
+            return EXACT_SEEDS.start;
+        }
         let earlier = MODES_BY_SEED.iter().take_while(|mode| **mode != self).count();
         FIRST_SEED + earlier as u64 * SEEDS_PER_MODE
     }
@@ -112,7 +125,7 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Changes | Self::Moves => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Changes | Self::Moves | Self::Exact => &[],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
         }
@@ -136,6 +149,7 @@ impl Mode {
             Self::History => "warm-started combinations",
             Self::Changes => "changed combinations",
             Self::Moves => "moved combinations",
+            Self::Exact => "exact combinations",
         }
     }
 }
@@ -145,6 +159,8 @@ pub struct Combination {
     seed: u64,
     plan: Plan,
     results: Results,
+    /// Why an exact topology cannot be run and compared.
+    violation: Option<String>,
 }
 
 impl Combination {
@@ -152,7 +168,9 @@ impl Combination {
     pub fn of(seed: u64) -> Option<Self> {
         let mode = Mode::of(seed)?;
         let contract = match mode {
-            Mode::Ordered | Mode::Replay | Mode::History | Mode::Changes | Mode::Moves => Contract::Ordered,
+            Mode::Ordered | Mode::Replay | Mode::History | Mode::Changes | Mode::Moves | Mode::Exact => {
+                Contract::Ordered
+            }
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Contract::Convergence,
             Mode::AtLeastOnce => Contract::NoLoss,
             Mode::Unordered => Contract::Unordered,
@@ -164,6 +182,7 @@ impl Combination {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw, seed - mode.first_seed()),
             Mode::Moves => growth::plan(&mut draw),
+            Mode::Exact => draw::exact_plan(&mut draw),
             _ => draw::plan(&mut draw, contract),
         };
         // A replay has no caches, and its input is never idle.
@@ -173,7 +192,28 @@ impl Combination {
         if mode == Mode::Replay {
             plan.output_partitions = plan.partitions;
         }
-        Some(Self { seed, plan, results })
+        Some(Self::new(seed, plan, results))
+    }
+
+    fn new(seed: u64, mut plan: Plan, mut results: Results) -> Self {
+        let violation = match plan.exact {
+            Some(_) => exact::edit_until_accepted(&mut plan)
+                .map(|edited| results = edited)
+                .err(),
+            None => None,
+        };
+        Self {
+            seed,
+            plan,
+            results,
+            violation,
+        }
+    }
+
+    /// Returns a count of one for each edit, accepted risk and kind of input of an exact topology.
+    pub fn outcomes(&self) -> BTreeMap<String, u64> {
+        let outcomes = exact::outcomes(&self.plan, &self.results);
+        outcomes.into_iter().map(|outcome| (outcome, 1)).collect()
     }
 
     /// Returns the pairs of consecutive operators in the topology.
@@ -195,7 +235,20 @@ impl Combination {
     }
 
     pub(super) fn run_with(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
-        let Self { seed, plan, results } = self;
+        let Self {
+            seed, plan, results, ..
+        } = self;
+        let describe = |violation: String| match (&plan.change, &plan.exact) {
+            (Some(change), _) => format!("{violation} [{:?}: {change}]", plan.contract),
+            (_, Some(_)) => format!(
+                "{violation} [{}]",
+                Vec::from_iter(exact::properties(plan, results)).join("; ")
+            ),
+            _ => violation,
+        };
+        if let Some(violation) = &self.violation {
+            return Err(describe(violation.clone()));
+        }
         let run = |arrival| {
             Case {
                 seed: *seed,
@@ -204,10 +257,7 @@ impl Combination {
                 arrival,
             }
             .run(adjust, keeps_trace)
-            .map_err(|violation| match &plan.change {
-                Some(change) => format!("{violation} [{:?}: {change}]", plan.contract),
-                None => violation,
-            })
+            .map_err(describe)
         };
         let (mut live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
         if Mode::of(*seed) == Some(Mode::Replay) {
@@ -250,12 +300,7 @@ impl Combination {
             let Some(results) = draw::results(plan) else {
                 return false;
             };
-            let outcome = Self {
-                seed,
-                plan: plan.clone(),
-                results,
-            }
-            .run_with(adjust, false);
+            let outcome = Self::new(seed, plan.clone(), results).run_with(adjust, false);
             outcome.map_err(|smaller| violation = smaller).is_err()
         };
         let prefixes = (1..plan.nodes.len())

@@ -36,6 +36,8 @@ pub(super) enum Defined {
     LastValues,
     /// Only the input IDs that occur in the values. Each value is a bit set with one bit per input record.
     Ids,
+    /// The output is not compared.
+    Nothing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +116,15 @@ pub(super) enum Calls {
     Stateful,
 }
 
+/// The ways to copy a table that rejections suggest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TableCopy {
+    Uncached,
+    /// Its TTL is longer than any input.
+    WithTtl,
+    Repartitioned,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[rustfmt::skip]
 pub(super) enum Op {
@@ -150,6 +161,11 @@ pub(super) enum Op {
     TopN { n: usize, groups: i64 },
     /// A `suppress` with this time limit.
     TimeLimit(i64),
+    /// A join with a global table whose only row changes at `GLOBAL_VERSIONS`.
+    GlobalJoin { versioned: bool },
+    /// A processor that forwards its input, and schedules a punctuation without output.
+    Punctuate { wall_clock: bool },
+    TableCopy(TableCopy),
 }
 
 impl Op {
@@ -189,7 +205,10 @@ impl Op {
     pub(super) fn repartitions(self) -> bool {
         matches!(
             self,
-            Self::Repartition { .. } | Self::Regroup { .. } | Self::TopN { .. }
+            Self::Repartition { .. }
+                | Self::Regroup { .. }
+                | Self::TopN { .. }
+                | Self::TableCopy(TableCopy::Repartitioned)
         )
     }
 }
@@ -225,7 +244,7 @@ pub(super) struct Input {
     pub(super) time: i64,
 }
 
-/// A topology, its settings and its input. The last node writes the output topic.
+/// A topology, its settings and its input. See `output_node` for the node that writes the output topic.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) contract: Contract,
@@ -254,6 +273,8 @@ pub(super) struct Plan {
     pub(super) counter: Option<Counter>,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
     pub(super) ingress: super::ingress::Ingress,
+    /// Set if the topology is built with `StreamsBuilder::exact`.
+    pub(super) exact: Option<super::exact::Exact>,
     /// The input records, in offset order.
     pub(super) input: Vec<Input>,
 }
@@ -292,15 +313,25 @@ impl Plan {
         (0..self.nodes.len()).filter(|n| self.nodes[*n].inputs.is_empty())
     }
 
+    /// Returns the node that writes the output topic: the last one, unless nothing is defined about its output.
+    pub(super) fn output_node(&self) -> usize {
+        let earlier = self.exact.as_ref().and_then(|exact| exact.output);
+        earlier.unwrap_or(self.nodes.len().saturating_sub(1))
+    }
+
     /// Returns `(index of the writing node, topic, what is defined about its records)` for each output topic.
     pub(super) fn outputs(&self) -> Vec<(usize, String, Defined)> {
         let mut outputs = Vec::new();
         for (n, node) in self.nodes.iter().enumerate() {
             if node.op.has_late_stream() {
-                outputs.push((n, late_topic(n), self.nodes[node.inputs[0]].defined));
+                let defined = match node.defined {
+                    Defined::Nothing => Defined::Nothing,
+                    _ => self.nodes[node.inputs[0]].defined,
+                };
+                outputs.push((n, late_topic(n), defined));
             }
         }
-        let last = self.nodes.len() - 1;
+        let last = self.output_node();
         let defined = match &self.nodes[last] {
             node if node.shape == OutputShape::Table && self.table_to_topic => node.defined.max(Defined::LastValues),
             node => node.defined,
@@ -312,6 +343,9 @@ impl Plan {
 
 pub(super) const APPLICATION: &str = "app";
 pub(super) const OUTPUT: &str = "out";
+/// The times at which the row of a global table becomes 1, 2 and 3. All versions are written before the start.
+pub(super) const GLOBAL_VERSIONS: [i64; 3] = [520, 600, 800];
+pub(super) const GLOBAL_LEAD_MS: i64 = 5_000;
 
 pub(super) fn source_topic(node: usize) -> String {
     format!("in-{node}")
@@ -336,20 +370,21 @@ impl fmt::Display for Plan {
             .iter()
             .try_for_each(|start| writeln!(f, "  {start:?}"))?;
         self.change.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
+        self.exact.iter().try_for_each(|exact| writeln!(f, "  {exact:?}"))?;
         for (n, node) in self.nodes.iter().enumerate() {
             if self.earlier_nodes == Some(n) {
                 writeln!(f, "  added by a deployment:")?;
             }
             writeln!(f, "  node {n}: {:?} of {:?}, hold {}", node.op, node.inputs, node.hold)?;
         }
-        for &Input {
+        for input @ &Input {
             source,
             key,
             value,
             time,
         } in &self.input
         {
-            let partition = partition(key, self.partitions_of(source));
+            let partition = self.source_partition(input);
             writeln!(f, "  in-{source}-{partition}: key {key}, value {value}, time {time}")?;
         }
         Ok(())

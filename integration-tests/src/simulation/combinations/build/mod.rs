@@ -10,7 +10,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 
 use super::functions::{Algebra, DELETED};
-use super::plan::{Join, JoinType, Key, Node, Op, Plan, late_topic, partition};
+use super::plan::{GLOBAL_LEAD_MS, Join, JoinType, Key, Node, Op, Plan, late_topic, partition, source_topic};
 
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
@@ -62,13 +62,19 @@ impl TableKey for Windowed<i64> {
     }
 }
 
-/// Builds a topology of the plan's first `nodes` nodes. The node with the index `output` writes the output topic.
-fn build_topology(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<Topology, String> {
-    let builder = StreamsBuilder::new();
+/// Declares the plan's first `nodes` nodes. The node with the index `output` writes the output topic.
+pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<StreamsBuilder, String> {
+    let builder = match plan.exact {
+        Some(_) => StreamsBuilder::exact(),
+        None => StreamsBuilder::new(),
+    };
+    for risk in plan.exact.iter().flat_map(|exact| &exact.accepted) {
+        builder.accept(*risk);
+    }
     if let Some(encoding) = plan.encoding {
         builder.default_serde::<i64>(encoding);
     }
-    if plan.ordered {
+    if plan.ordered && plan.exact.is_none() {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
         builder.event_time(match plan.closes_when_idle {
             true => ordered.close_when_idle(ms(IDLE_DELAY_MS)),
@@ -99,16 +105,18 @@ fn build_topology(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64)
         (Some(counter), Some(BuiltNode::Table(table))) => counter.add_to(&table.to_stream().map_values(|_| 0)),
         _ => {}
     }
-    builder.build().map_err(|error| error.to_string())
+    Ok(builder)
 }
 
 pub(super) fn earlier_topology(plan: &Plan, nodes: usize, origin: i64) -> Result<Topology, String> {
-    build_topology(plan, nodes, None, origin)
+    let builder = declare(plan, nodes, None, origin)?;
+    builder.build().map_err(|error| error.to_string())
 }
 
 pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
     let whole = plan.with_branch();
-    build_topology(&whole, whole.nodes.len(), plan.nodes.len().checked_sub(1), origin)
+    let builder = declare(&whole, whole.nodes.len(), Some(plan.output_node()), origin)?;
+    builder.build().map_err(|error| error.to_string())
 }
 
 fn write_output(plan: &Plan, last: &BuiltNode, origin: i64) {
@@ -186,6 +194,7 @@ impl NodeBuilder<'_> {
                 .flat_map_values_with_key(move |k, v| algebra.copies(*k, *v)),
             Op::SelectKey { keys } => self.stream(0)?.select_key(move |k, v| algebra.new_key(*k, *v, keys)),
             Op::Repartition { explicit: false } => self.stream(0)?.clone(),
+            Op::Repartition { .. } if self.plan.exact.is_some() => self.stream(0)?.repartition(),
             Op::Repartition { explicit: true } => {
                 let options = Repartitioned::default().partitions(self.plan.partitions);
                 self.stream(0)?.repartition_with(options)
@@ -204,6 +213,8 @@ impl NodeBuilder<'_> {
             Op::Collections { ttl, fixed_key } => self.collections(ttl, fixed_key)?,
             Op::Join(join) => self.join_streams(join)?,
             Op::Lookup { left, grace } => self.lookup(left, grace)?,
+            Op::GlobalJoin { versioned } => self.global_lookup(versioned)?,
+            Op::Punctuate { wall_clock } => self.punctuation(wall_clock)?,
             Op::Window(window) => return self.windows(window).map(BuiltNode::Windowed),
             _ => return self.table_operator(),
         };
@@ -233,6 +244,16 @@ impl NodeBuilder<'_> {
                 left.try_outer_join_stream_with(right, joiner, windows, joined)
             }
         })
+    }
+
+    fn global_lookup(&self, versioned: bool) -> Option<Stream> {
+        let (stream, algebra) = (self.stream(0)?, self.algebra);
+        let topic = Consumed::<i64, i64>::from(source_topic(self.built.len()));
+        let table: GlobalKTable<i64, i64> = match versioned {
+            true => self.builder.versioned_global_table(topic, ms(GLOBAL_LEAD_MS)),
+            false => self.builder.global_table(topic),
+        };
+        Some(stream.left_join_global(&table, |_, _| 0_i64, move |v, row| algebra.tag(*v, or_zero(row))))
     }
 
     fn lookup(&self, left: bool, grace: Option<i64>) -> Option<Stream> {

@@ -72,7 +72,36 @@ impl Processor<i64, i64, i64, i64> for Collections {
     }
 }
 
+struct Punctuated(PunctuationType);
+
+impl FixedKeyProcessor<i64, i64, i64> for Punctuated {
+    fn init(&mut self, ctx: &FixedKeyContext<'_, '_, i64, i64>) -> Result<(), BoxError> {
+        ctx.schedule(millis(200), self.0)?;
+        Ok(())
+    }
+
+    fn process(
+        &mut self,
+        ctx: &FixedKeyContext<'_, '_, i64, i64>,
+        record: FixedKeyRecord<'_, i64, i64>,
+    ) -> Result<(), BoxError> {
+        Ok(ctx.forward(record)?)
+    }
+}
+
 impl NodeBuilder<'_> {
+    pub(super) fn punctuation(&self, wall_clock: bool) -> Option<Stream> {
+        let kind = match wall_clock {
+            true => PunctuationType::WallClock,
+            false => PunctuationType::StreamTime,
+        };
+        let processing = Processing::new().hold(Duration::ZERO);
+        Some(
+            self.stream(0)?
+                .process_values_with(move || Punctuated(kind), processing),
+        )
+    }
+
     pub(super) fn timers(&self, timers: Timers) -> Option<Stream> {
         let (algebra, mut keyed) = (self.algebra, Keyed::named(self.name()));
         if let Some(ttl) = timers.ttl {

@@ -3,7 +3,7 @@
 use millstream::prelude::*;
 
 use super::super::functions::{Algebra, foreign_key};
-use super::super::plan::{JoinType, Op, OutputShape};
+use super::super::plan::{JoinType, Op, OutputShape, TableCopy};
 use super::{BuiltNode, NodeBuilder, Table, TableKey, ms, or_zero};
 
 struct Transformer(Algebra);
@@ -64,6 +64,14 @@ impl NodeBuilder<'_> {
             })),
             Op::TableFilter { modulus } => {
                 wrap_table(table.filter(move |k, v| algebra.keeps(k.relative(origin).id, *v, modulus)))
+            }
+            Op::TableCopy(copy) => {
+                let store = Materialized::<K, i64>::named(self.name());
+                wrap_table(match copy {
+                    TableCopy::Uncached => table.map_values_opt_with(|_, v| Some(*v), store.caching(false)),
+                    TableCopy::WithTtl => table.to_stream().to_table_opt_with(store.ttl(days(1))),
+                    TableCopy::Repartitioned => table.to_stream().repartition().to_table_opt_with(store),
+                })
             }
             Op::TimeLimit(limit) => {
                 wrap_table(table.suppress(Suppressed::until_time_limit(ms(limit), BufferConfig::unbounded())))

@@ -9,12 +9,13 @@ mod rules;
 
 pub(super) use input::closing_records;
 pub(super) use operators::OPERATORS;
-pub(super) use rules::{FOLLOW_FOREIGN_KEYS, has_cycle};
+pub(super) use rules::{FOLLOW_FOREIGN_KEYS, converges, has_cycle, node};
 
 use millstream::prelude::Topology;
 
 use super::super::scenarios::{SeedRng, pick};
 use super::build;
+use super::exact::{Exact, producers};
 use super::model::{self, Results};
 use super::plan::{Contract, Node, Op, OutputShape, Plan};
 
@@ -31,6 +32,28 @@ pub(super) fn plan(draw: &mut SeedRng, contract: Contract) -> (Plan, Results) {
         }
         for _ in 0..3 {
             plan.input = input::records(draw, &plan);
+            if let Some(results) = results(&plan).filter(|results| !results.output.is_empty()) {
+                return (plan, results);
+            }
+        }
+    }
+}
+
+/// Returns a plan for `StreamsBuilder::exact` that has no explicit repartition, and may be unsound in any way.
+pub(super) fn exact_plan(draw: &mut SeedRng) -> (Plan, Results) {
+    loop {
+        let mut generator = Generator::new(draw, Contract::Ordered);
+        generator.allows_cycles = true;
+        generator.plan.exact = Some(Exact::default());
+        (generator.plan.caches, generator.plan.closes_when_idle) = (true, false);
+        if generator.topology().is_none() {
+            continue;
+        }
+        let mut plan = generator.plan;
+        plan.exact = Some(Exact::draw(draw, &plan));
+        for _ in 0..3 {
+            plan.input = input::records(draw, &plan);
+            producers::skew_timestamps(&mut plan);
             if let Some(results) = results(&plan).filter(|results| !results.output.is_empty()) {
                 return (plan, results);
             }
@@ -152,6 +175,7 @@ impl<'a> Generator<'a> {
             counter: None,
             warm_start: None,
             ingress: Default::default(),
+            exact: None,
             input: Vec::new(),
         };
         Self {
@@ -174,6 +198,10 @@ impl<'a> Generator<'a> {
         &self.plan.nodes[n]
     }
 
+    fn is_exact(&self) -> bool {
+        self.plan.exact.is_some()
+    }
+
     fn topology(&mut self) -> Option<usize> {
         let (source, length) = (self.source()?, self.pick(&[2, 2, 3, 3, 4]));
         let last = self.chain(source, length)?;
@@ -188,7 +216,7 @@ impl<'a> Generator<'a> {
             return self.add(Op::SourceTable { ttl }, &[]);
         }
         let partitions = self.plan.partitions;
-        if !self.plan.ordered || !self.one_in(8) {
+        if !self.plan.ordered || self.is_exact() || !self.one_in(8) {
             return self.add(Op::Source { partitions }, &[]);
         }
         let source = self.add(
@@ -208,7 +236,11 @@ impl<'a> Generator<'a> {
     }
 
     fn operator(&mut self, at: usize) -> Option<usize> {
-        let ((name, add), nodes) = (self.pick(&OPERATORS), self.plan.nodes.len());
+        let choices: &[_] = match self.is_exact() && self.one_in(19) {
+            true => &operators::REJECTED_OPERATORS,
+            false => &OPERATORS,
+        };
+        let ((name, add), nodes) = (self.pick(choices), self.plan.nodes.len());
         let Some(last) = add(self, at).filter(|_| self.allows_cycles || !rules::has_cycle(&self.plan)) else {
             self.plan.nodes.truncate(nodes);
             return None;
@@ -236,6 +268,7 @@ impl<'a> Generator<'a> {
     }
 
     fn repartition_if_rekeyed(&mut self, at: usize, explicit: bool) -> Option<usize> {
+        let explicit = explicit && !self.is_exact();
         match self.node(at).rekeyed {
             true => self.add(Op::Repartition { explicit }, &[at]),
             false => Some(at),
@@ -249,9 +282,12 @@ impl<'a> Generator<'a> {
         self.add(op, &[input])
     }
 
-    /// Adds an operator for which the DSL does not repartition. A changed key needs an explicit `repartition` first.
+    /// Adds an operator for which only an exact topology repartitions. Others need an explicit `repartition` first.
     fn add_local(&mut self, op: Op, at: usize) -> Option<usize> {
         let stream = self.stream(at)?;
+        if self.is_exact() && matches!(op, Op::Collections { .. }) && !rules::is_scattered(&self.plan, stream) {
+            return self.add(op, &[stream]);
+        }
         let input = self.repartition_if_rekeyed(stream, true)?;
         self.add(op, &[input])
     }
@@ -286,7 +322,7 @@ impl<'a> Generator<'a> {
                 return None;
             }
             let (op, shape) = (Op::Filter { modulus: 2 }, self.node(fork).shape);
-            if shape == OutputShape::Stream && self.plan.ordered && self.one_in(2) {
+            if shape == OutputShape::Stream && self.plan.ordered && !self.is_exact() && self.one_in(2) {
                 let stream = self.stream(at)?;
                 at = self.add(Op::Repartition { explicit: true }, &[stream])?;
                 let branch = self.add(op, &[fork])?;

@@ -62,6 +62,13 @@ pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
     ("foreign-key join", |g, at| { let left = g.one_in(2); g.add_on_tables(Op::ForeignKey { left }, at) }),
 ];
 
+/// The operators that only plans for `StreamsBuilder::exact` have.
+#[rustfmt::skip]
+pub(super) const REJECTED_OPERATORS: [(&str, Add); 2] = [
+    ("global join", |g, at| g.stateless(Op::GlobalJoin { versioned: false }, at)),
+    ("punctuation", |g, at| { let wall_clock = g.one_in(2); g.stateless(Op::Punctuate { wall_clock }, at) }),
+];
+
 impl Generator<'_> {
     fn duration(&mut self) -> i64 {
         self.pick(&[10, 20, 50, 100])
@@ -90,6 +97,9 @@ impl Generator<'_> {
     fn rekey(&mut self, at: usize) -> Option<usize> {
         let stream = self.stream(at)?;
         let rekeyed = self.select_key(stream)?;
+        if self.is_exact() {
+            return Some(rekeyed);
+        }
         self.repartition_if_rekeyed(rekeyed, true)
     }
 

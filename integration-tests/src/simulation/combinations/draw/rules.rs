@@ -17,12 +17,13 @@ pub(in super::super) const FOLLOW_FOREIGN_KEYS: [&str; 6] = [
 ];
 
 /// Returns whether the operator's final table depends only on the final tables of its inputs.
-fn converges(op: Op) -> bool {
+pub(in super::super) fn converges(op: Op) -> bool {
     matches!(
         op,
         Op::TableFilter { .. }
             | Op::TableMap { ttl: None }
             | Op::TableJoin(_)
+            | Op::TableCopy(_)
             | Op::Regroup { .. }
             | Op::TopN { .. }
             | Op::ForeignKey { .. }
@@ -30,12 +31,12 @@ fn converges(op: Op) -> bool {
 }
 
 /// Creates the node for an operator. Returns `None` if nothing is defined about its output.
-pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
+pub(in super::super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     let parents = || inputs.iter().map(|n| &plan.nodes[*n]);
     let input = parents().map(|node| node.defined).max().unwrap_or(Defined::Sequence);
     let shape = match op {
         Op::Window(_) => OutputShape::Windowed,
-        Op::TableFilter { .. } | Op::TimeLimit(_) => plan.nodes[inputs[0]].shape,
+        Op::TableFilter { .. } | Op::TimeLimit(_) | Op::TableCopy(_) => plan.nodes[inputs[0]].shape,
         Op::SourceTable { .. } | Op::ToTable { .. } | Op::Versioned | Op::Aggregate { .. } | Op::TableMap { .. } => {
             OutputShape::Table
         }
@@ -49,7 +50,8 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
             (is_idempotent(plan, op) || matches!(op, Op::Regroup { .. })).then_some(Defined::LastValues)?
         }
         _ if input == Defined::LastValues || matches!(op, Op::ForeignKey { .. }) => {
-            converges(op).then_some(Defined::LastValues)?
+            // `exact/defined.rs` decides about an exact plan once its edits are known.
+            (converges(op) || plan.exact.is_some()).then_some(Defined::LastValues)?
         }
         Contract::Ordered => Defined::Sequence,
         Contract::Unordered => without_ordering(plan, op, inputs, (input, shape))?,
@@ -71,6 +73,7 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
         Op::ToStream => parents().any(|node| node.shape == OutputShape::Windowed),
         Op::Repartition { .. } => false,
         Op::Deduplicate { .. } => parents().any(|node| node.op == Op::Repartition { explicit: false }),
+        Op::Collections { .. } => parents().any(|node| node.rekeyed || node.op == Op::Repartition { explicit: false }),
         _ => parents().any(|node| node.rekeyed),
     };
     // The rows of a table are only looked up, so they do not delay the stream that is joined with them.
@@ -191,6 +194,22 @@ pub(super) fn forwards_all_rows(plan: &Plan, n: usize) -> bool {
     let is_new = |n: &usize| plan.earlier_nodes.is_none_or(|earlier| *n >= earlier);
     let is_view = |n: usize| matches!(plan.nodes[n].op, Op::TableFilter { .. } | Op::TableMap { .. });
     ancestors(plan, n).take_while(is_new).any(|n| !is_view(n))
+}
+
+/// Returns whether records with equal keys can be in different tasks. After the repartition that `deduplicate` or
+/// `process_values` adds, they cannot, although the DSL still assumes a changed key.
+pub(super) fn is_scattered(plan: &Plan, n: usize) -> bool {
+    let node = &plan.nodes[n];
+    match node.op {
+        Op::Deduplicate { .. } | Op::Collections { fixed_key: true, .. } => false,
+        Op::Async {
+            calls: Calls::Records, ..
+        } => true,
+        Op::Filter { .. } | Op::FlatMap | Op::Async { .. } | Op::GlobalJoin { .. } | Op::Punctuate { .. } => {
+            is_scattered(plan, node.inputs[0])
+        }
+        _ => node.rekeyed,
+    }
 }
 
 fn is_stateless(plan: &Plan, n: usize) -> bool {

@@ -1,7 +1,7 @@
 //! The model of joins of streams and tables. `n` is always the index of a node, and side 0 is the left input.
 
 use super::super::functions::foreign_key;
-use super::super::plan::{Join, JoinType, Key, Op};
+use super::super::plan::{GLOBAL_VERSIONS, Join, JoinType, Key, Op};
 use super::{Model, Record, WorkKind};
 
 impl Model<'_> {
@@ -75,6 +75,14 @@ impl Model<'_> {
         if let Some(value) = self.joined_value(n, join_type(left), [record.new, row.and_then(|row| row.new)]) {
             self.forward(n, record.with(value));
         }
+    }
+
+    pub(super) fn join_global(&mut self, n: usize, versioned: bool, record: Record) {
+        let row = GLOBAL_VERSIONS.partition_point(|from| !versioned || *from <= record.time);
+        self.forward(
+            n,
+            record.with(self.plan.nodes[n].algebra.tag(record.value(), row as i64)),
+        );
     }
 
     pub(super) fn join_tables(&mut self, n: usize, join: JoinType, side: usize, update: Record) {

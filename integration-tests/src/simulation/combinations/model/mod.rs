@@ -11,9 +11,9 @@ mod streams;
 mod tables;
 mod windows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Input, Key, Op, Plan, partition};
+use super::plan::{Input, Key, Op, Plan, TableCopy};
 
 /// Earlier than any record.
 const NEVER: i64 = i64::MIN / 2;
@@ -91,6 +91,8 @@ pub(super) struct Results {
     pub(super) late: Vec<(usize, Record)>,
     /// The number of records that were late for at least one window or row.
     pub(super) late_updates: usize,
+    /// The kinds of input that occurred whose results only an exact topology defines.
+    pub(super) exceptions: BTreeSet<&'static str>,
 }
 
 struct Model<'a> {
@@ -105,7 +107,6 @@ struct Model<'a> {
     /// The partition of the current task.
     partition: i32,
     steps: usize,
-    is_undefined: bool,
     results: Results,
 }
 
@@ -113,7 +114,7 @@ struct Model<'a> {
 pub(super) fn stamped_input(plan: &Plan) -> Vec<(i64, i32, Input)> {
     let mut highest = BTreeMap::new();
     let stamp = |input: &Input| {
-        let partition = partition(input.key, plan.partitions_of(input.source));
+        let partition = plan.source_partition(input);
         let time = highest.entry((input.source, partition)).or_insert(input.time);
         *time = input.time.max(*time);
         (*time, partition, *input)
@@ -133,7 +134,6 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         cause: None,
         partition: 0,
         steps: 0,
-        is_undefined: false,
         results: Results::default(),
     };
     for (n, node) in plan.nodes.iter().enumerate() {
@@ -144,6 +144,9 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
     for (time, partition, input) in stamped_input(plan) {
         model.run_due_work(time);
         (model.clock, model.cause, model.partition) = (time, None, partition);
+        if plan.producers(input.source).is_repartitioned {
+            model.partition = plan.internal_partition(input.key);
+        }
         model.receive(
             input.source,
             0,
@@ -155,10 +158,16 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
     if plan.closes_when_idle {
         model.run_due_work(FOREVER);
     }
-    (!model.is_undefined).then_some(model.results)
+    let has_exception = plan.exact.is_none() && !model.results.exceptions.is_empty();
+    (!model.is_too_long() && !has_exception).then_some(model.results)
 }
 
 impl Model<'_> {
+    /// An edited plan has no limit, because it cannot be drawn again.
+    fn is_too_long(&self) -> bool {
+        self.steps > MAX_STEPS && self.plan.exact.iter().all(|exact| exact.edits.is_empty())
+    }
+
     /// Runs all work that is due on the clock at or before `until`, in stamp order.
     fn run_due_work(&mut self, until: i64) {
         loop {
@@ -213,7 +222,7 @@ impl Model<'_> {
                 self.partition = self.plan.internal_partition(record.key.id);
                 match self.plan.nodes[n].op {
                     Op::Regroup { .. } => self.aggregate_group(n, record),
-                    Op::ForeignKey { .. } => self.update_table(n, record, record.new),
+                    Op::ForeignKey { .. } | Op::TableCopy(_) => self.update_table(n, record, record.new),
                     Op::TopN { n: length, .. } => self.merge_ranking(n, length, record),
                     _ => self.forward(n, record),
                 }
@@ -265,7 +274,7 @@ impl Model<'_> {
     }
 
     fn forward(&mut self, n: usize, record: Record) {
-        if n + 1 == self.states.len() && self.plan.writes(self.clock, true) {
+        if n == self.plan.output_node() && self.plan.writes(self.clock, true) {
             self.results.output.push(record);
         }
         for child in 0..self.children[n].len() {
@@ -276,14 +285,13 @@ impl Model<'_> {
 
     fn receive(&mut self, n: usize, side: usize, record: Record) {
         self.steps += 1;
-        self.is_undefined |= self.steps > MAX_STEPS;
-        if self.is_undefined {
+        if self.is_too_long() {
             return;
         }
         let (op, algebra) = (self.plan.nodes[n].op, self.plan.nodes[n].algebra);
         let (id, value) = (record.key.id, record.value());
         match op {
-            Op::Source { .. } | Op::Merge => self.forward(n, record),
+            Op::Source { .. } | Op::Merge | Op::Punctuate { .. } => self.forward(n, record),
             Op::Filter { modulus } if algebra.keeps(id, value, modulus) => self.forward(n, record),
             Op::Filter { .. } => {}
             Op::FlatMap => {
@@ -299,7 +307,9 @@ impl Model<'_> {
                 let value = algebra.update(record.key, record.new);
                 self.forward(n, Record::of(Key::plain(id), value, record.time));
             }
-            Op::Repartition { .. } => self.send(n, record),
+            Op::Repartition { .. } | Op::TableCopy(TableCopy::Repartitioned) => self.send(n, record),
+            Op::TableCopy(_) => self.update_table(n, record, record.new),
+            Op::GlobalJoin { versioned } => self.join_global(n, versioned, record),
             Op::Timers(timers) => self.process_keyed(n, timers, record),
             Op::Async { calls, .. } => self.call(n, calls, record),
             Op::Rolling {

@@ -104,7 +104,10 @@ impl Model<'_> {
         let is_original = |r: &&Record| identity(r) == identity(&record) && (r.time - record.time).abs() <= within;
         match self.states[n].logs[0].iter().filter(is_original).map(|r| r.time).max() {
             // The documentation allows `deduplicate` to overlook a duplicate that arrives more than `within` late.
-            Some(original) => self.is_undefined |= original < time - 2 * within,
+            Some(original) if original < time - 2 * within => {
+                self.results.exceptions.insert("late duplicate");
+            }
+            Some(_) => {}
             None => {
                 self.states[n].logs[0].push(record);
                 self.forward(n, record);

@@ -73,9 +73,14 @@ impl Model<'_> {
             .iter()
             .filter(|row| row.key == version.key)
             .max_by_key(|row| row.time);
-        self.is_undefined |= erased
+        if erased
             .iter()
-            .any(|row| row.key == version.key && row.time > version.time);
+            .any(|row| row.key == version.key && row.time > version.time)
+        {
+            self.results
+                .exceptions
+                .insert("version older than a replacing tombstone");
+        }
         if version.new.is_none() && newest.is_some_and(|row| row.time == version.time && row.new.is_some()) {
             erased.push(version);
         }

@@ -1,0 +1,63 @@
+//! Builds and starts an exact plan without faults, and returns the messages with which it is rejected.
+
+use std::time::Duration;
+
+use millstream::ErrorKind;
+use millstream::prelude::*;
+use millstream::testing::{Faults, Simulator};
+
+use super::super::build;
+use super::super::case::{BACKLOG_ORIGIN_MS as ORIGIN, with_topics};
+use super::super::plan::{APPLICATION, Input, Op, Plan, partition};
+use super::producers;
+
+/// Returns the rejections of `build()`, or else that of a processor's `init`. A warning is an error.
+pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
+    let topology = match build::declare(plan, plan.nodes.len(), Some(plan.output_node()), ORIGIN)?.build() {
+        Ok(topology) => topology,
+        Err(error) => return Ok(error.violations.iter().map(ToString::to_string).collect()),
+    };
+    if let Some(warning) = topology.warnings().first() {
+        return Err(format!("build() warns: {warning}"));
+    }
+    if !plan.nodes.iter().any(|node| matches!(node.op, Op::Punctuate { .. })) {
+        return Ok(Vec::new());
+    }
+    let error = TopologyTestDriver::new(&topology).err();
+    Ok(error.iter().map(ToString::to_string).collect())
+}
+
+/// Returns the rejection of a start on the whole input, if that has misplaced records.
+pub(super) fn of_input(plan: &Plan) -> Result<Option<String>, String> {
+    let is_placed = |record: &Input| {
+        plan.producers(record.source).is_repartitioned
+            || plan.source_partition(record) == partition(record.key, plan.partitions)
+    };
+    if plan.input.iter().all(is_placed) {
+        return Ok(None);
+    }
+    // Start-up leaves a few misplaced keys to a handler that continues, and a plan has only a few keys.
+    let mut plan = plan.clone();
+    plan.exact_mut().has_default_handler = true;
+    let simulator = Simulator::new(StreamsConfig::new(APPLICATION), build::topology(&plan, ORIGIN)?);
+    let mut simulator = with_topics(simulator, &plan, std::slice::from_ref(&plan), ORIGIN);
+    for record in &plan.input {
+        simulator = producers::feed(simulator, &plan, record, (ORIGIN, Duration::ZERO));
+    }
+    let mut errors = Vec::new();
+    let run = simulator.instances(1).faults(Faults::none()).script(0, false, |stage| {
+        for _ in 0..10_000 {
+            errors = stage.advance(millis(1))?;
+            if !errors.is_empty() || stage.has_started(0) {
+                return Ok(());
+            }
+        }
+        Err("start-up does not end".to_owned())
+    });
+    run.map_err(|failure| failure.to_string())?;
+    // The runs that follow report any other error.
+    let rejection = errors
+        .iter()
+        .find(|(_, error)| error.kind() == ErrorKind::IncorrectlyPartitioned);
+    Ok(rejection.map(|(_, error)| error.to_string()))
+}
