@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    StoreBuilder, TopologyWriter,
+    Hazard, StoreBuilder, TopologyWriter,
     node::{depth_first_upstream, owned_stores},
 };
 
@@ -101,11 +101,12 @@ impl TopologyWriter {
     }
 
     fn warn_about_recomputation(&mut self, index: usize) {
-        self.warnings.push(format!(
+        let text = format!(
             "as in Kafka Streams, {} depends on old results that are computed again, so a deployment that changes a \
              table's function can lose deletions or corrupt aggregates; use `StreamsBuilder::exact()`, or store the \
              function's result with a name in `filter_with`, `map_values_opt_with`, `transform_values_with` or `join_with`",
             self.name_with_location(index)
-        ));
+        );
+        self.hazards.push(Hazard::new(&self.nodes[index].name, text));
     }
 }
