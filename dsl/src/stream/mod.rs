@@ -107,7 +107,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         V2: 'static,
         N: Receiver<K, V> + 'static,
     {
-        self.chain_as(Role::Other, name, derived, make)
+        let role = if derived.key_changing {
+            Role::Selects
+        } else {
+            Role::Other
+        };
+        self.chain_as(role, name, derived, make)
     }
 
     #[track_caller]

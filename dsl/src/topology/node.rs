@@ -161,6 +161,8 @@ pub(crate) enum Role {
     ToTable,
     /// Can forward several records for one input record, all with its key.
     FlatMapValues,
+    /// Filters a stream or changes its keys, so that the last record of a key may not be its last result.
+    Selects,
     /// Computes rolling features.
     Rolling,
     /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.

@@ -6,7 +6,8 @@ use millstream_state::StoreKind;
 use super::{
     Hazard, Risk, TopologyWriter,
     node::{
-        Role, ancestors, children, clock_users, dependents, is_internal, reachable, reachable_from, store_owner, timing,
+        Node, Role, ancestors, children, clock_users, dependents, is_internal, reachable, reachable_from, store_owner,
+        timing,
     },
 };
 
@@ -20,7 +21,7 @@ impl TopologyWriter {
             let (topic, mut operators) = (topic.name(), self.order_sensitive_operators_after(index));
             let has_responses = topic.to_lowercase().contains("-subscription-response");
             if has_responses && self.event_time.exact {
-                operators.extend(self.stateful_stream_operators_after(index));
+                operators.extend(self.update_observers_after(index));
             }
             if operators.is_empty() {
                 continue;
@@ -92,8 +93,8 @@ impl TopologyWriter {
             .collect()
     }
 
-    /// Returns the operators with state that take the updates of a table downstream of `source` as separate records.
-    fn stateful_stream_operators_after(&self, source: usize) -> BTreeSet<usize> {
+    /// Returns the stream operators whose results depend on more than the last update of a table downstream of `source`.
+    fn update_observers_after(&self, source: usize) -> BTreeSet<usize> {
         let nodes = &self.nodes;
         let streams = reachable_from(nodes, source)
             .into_iter()
@@ -103,7 +104,14 @@ impl TopologyWriter {
             .flat_map(|n| &nodes[n].children)
             .filter(|n| nodes[**n].role != Role::ToTable);
         let downstream = readers.flat_map(|n| reachable_from(nodes, *n).into_iter().chain([*n]));
-        downstream.filter(|n| nodes[*n].has_state()).collect()
+        let observes = |node: &Node| {
+            let joins_global = node.processor().is_some_and(|factory| factory.global_store().is_some());
+            node.has_state()
+                || node.parents.len() > 1
+                || joins_global
+                || matches!(node.role, Role::Selects | Role::FlatMapValues)
+        };
+        downstream.filter(|n| observes(&nodes[*n])).collect()
     }
 
     fn is_order_sensitive(&self, index: usize) -> bool {

@@ -364,6 +364,7 @@ impl TopologyWriter {
     /// Checks the rules and creates the topology.
     pub(crate) fn finish(mut self) -> Result<Topology, BuildError> {
         self.add_emitted_stores();
+        self.keep_ids_for_delayed_input();
         self.add_time_indexes();
         self.check_copartitions();
         self.check_async_operators();
@@ -384,6 +385,19 @@ impl TopologyWriter {
             });
         }
         group::topology(self)
+    }
+
+    /// In an exact topology, `deduplicate` must also recognize a duplicate that is `max_delay` late.
+    fn keep_ids_for_delayed_input(&mut self) {
+        let delay_ms = crate::window::whole_millis(self.event_time.producer_delay());
+        for store in self.stores.iter_mut().filter(|_| self.event_time.exact) {
+            if let (Some(keys), millstream_state::StoreKind::Window { retention_ms, .. }) =
+                (&store.keys, &mut store.spec.kind)
+                && matches!(keys.content, super::keys::Content::SeenIds)
+            {
+                *retention_ms = retention_ms.saturating_add(delay_ms);
+            }
+        }
     }
 }
 

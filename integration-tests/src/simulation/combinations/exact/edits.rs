@@ -29,7 +29,8 @@ const ADVICE: [(&str, &str, Edit); 8] = [
 ];
 
 /// The risks that a plan can have.
-const RISKS: [Risk; 6] = [
+const RISKS: [Risk; 7] = [
+    Risk::OutputOrder,
     Risk::Reordering,
     Risk::Feedback,
     Risk::UnversionedGlobalTable,
