@@ -100,7 +100,8 @@ pub(crate) fn source_routes(
     let (data, topics) = (&topology.inner, topology.inner.analysis.repartition_topics());
     let source_route = |node: &Node| {
         let name = node.source_topics().first()?.full_name(application_id);
-        let route = data.analysis.routes.get(&node.name);
+        let is_lost = data.event_time.ordered && crate::engine::mutants::is_injected("OrderedRouteLost");
+        let route = data.analysis.routes.get(&node.name).filter(|_| !is_lost);
         let route = route.and_then(|route| KeyRoute::of(route, application_id, topics, &topology.by_input_key));
         Some((name, route))
     };

@@ -125,7 +125,8 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Changes | Self::Moves | Self::Exact => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Moves | Self::Exact => &[],
+            Self::Changes => &["OrderedRouteLost"],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
         }
