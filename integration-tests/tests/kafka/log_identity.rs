@@ -1,8 +1,6 @@
 //! Tests on real Kafka: a source topic that is recreated with new records, a state directory from before a reset, and a
 //! committed offset that is lost.
 
-use std::time::Duration;
-
 use millstream::ErrorKind;
 use millstream::cluster::{Cluster, OffsetToCommit};
 use millstream::prelude::*;
