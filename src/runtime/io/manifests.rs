@@ -42,22 +42,13 @@ impl StoredManifest {
     }
 }
 
+#[derive(Default)]
 pub(in crate::runtime) struct ManifestReader {
     scan: Option<Scan>,
     current: Option<Manifest>,
-    last_generation: u64,
 }
 
 impl ManifestReader {
-    /// Creates a reader that ignores later generations.
-    pub(in crate::runtime) fn up_to(last_generation: u64) -> Self {
-        Self {
-            scan: None,
-            current: None,
-            last_generation,
-        }
-    }
-
     pub(in crate::runtime) fn read(
         &mut self,
         cluster: &dyn Cluster,
@@ -72,7 +63,7 @@ impl ManifestReader {
             Err(failure) if failure.has_code(&AUTHORIZATION_ERRORS) => Ok(StoredManifest::Forbidden),
             Err(failure) => {
                 if matches!(failure, Failure::Retriable(_)) {
-                    *self = Self::up_to(self.last_generation);
+                    *self = Self::default();
                 }
                 Err(failure)
             }
@@ -98,7 +89,6 @@ impl ManifestReader {
         let (current, mut unreadable) = (&mut self.current, None);
         scan.poll(|_, record| {
             match Manifest::decode(record.value.unwrap_or_default()) {
-                Ok(next) if next.generation > self.last_generation => {}
                 Ok(next) if current.as_ref().is_none_or(|last| next.generation > last.generation) => {
                     *current = Some(next);
                 }

@@ -33,6 +33,8 @@ pub(crate) struct Blueprint {
     pub(crate) description: Arc<TopologyDescription>,
     /// The topology manifest that must be written to Kafka once the instance has been assigned a task.
     pub(crate) unrecorded: Option<UnrecordedManifest>,
+    /// The generation of the manifest of this version, or zero if it has none.
+    pub(crate) generation: u64,
     pub(crate) compact_offsets: bool,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,

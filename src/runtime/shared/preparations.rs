@@ -2,7 +2,10 @@
 
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::ProcessError,
+    dsl::{
+        engine::ProcessError,
+        topology::manifest::{Change, Manifest, Risk, Verdict, compare},
+    },
     error::{Error, ErrorKind},
 };
 
@@ -35,4 +38,28 @@ pub(in crate::runtime) fn incomplete_source_error(store: &str, source: &TopicPar
         .at(source.topic.clone(), source.partition)
         .store(store)
         .advised("leave reuse_table_source_topics off, or accept the loss of those rows with topology_changes(TopologyChanges::Always)")
+}
+
+/// Returns one of the `changes` from `old` to `new` that rules out a rolling upgrade. Such a change is safe only if the
+/// previous version writes nothing more and is never assigned a task again.
+pub(in crate::runtime) fn non_rolling_change<'a>(
+    old: &Manifest,
+    new: &Manifest,
+    changes: &'a [Change],
+) -> Option<&'a Change> {
+    let mut rollback = compare(new, old);
+    rollback.retain(|change| {
+        matches!(
+            change.verdict,
+            Verdict::Rejected {
+                risk: Risk::OpenWindows,
+                ..
+            }
+        ) && old.stores.contains_key(&change.name)
+    });
+    changes.iter().find(|change| match change.verdict {
+        // For these, start-up looks for running members itself.
+        Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
+        _ => rollback.iter().any(|back| back.name == change.name),
+    })
 }

@@ -31,6 +31,8 @@ use crate::{
 pub(super) struct Recorded {
     /// The manifest that the instance must record once it has a task.
     pub(super) pending: Option<UnrecordedManifest>,
+    /// The generation of the stored manifest, or zero.
+    pub(super) generation: u64,
     pub(super) reads_compact_offsets: bool,
 }
 
@@ -44,6 +46,7 @@ pub(super) async fn apply(
     let (timer, group) = (session.timer, &session.config.application_id);
     let mut recorded = Recorded {
         pending: None,
+        generation: plan.generation,
         reads_compact_offsets: plan.reads_compact_offsets,
     };
     for action in &plan.actions {
@@ -225,7 +228,7 @@ async fn record_manifest(
         && let Some(first) = session.manifest(&config.application_id).await?.get()
     {
         require(first.agrees_with(&own.manifest), &config.application_id)?;
-        recorded.reads_compact_offsets = first.reads_compact_offsets;
+        (recorded.generation, recorded.reads_compact_offsets) = (first.generation, first.reads_compact_offsets);
     }
     Ok(())
 }

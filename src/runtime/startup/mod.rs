@@ -93,6 +93,7 @@ impl Startup {
             compact_offsets: recorded.reads_compact_offsets && plan.topology.event_time().ordering_slack().is_some(),
             topology: plan.topology,
             description: Arc::new(plan.description),
+            generation: recorded.generation + u64::from(recorded.pending.is_some()),
             unrecorded: recorded.pending,
             patterns: Arc::new(patterns),
             cluster,

@@ -199,7 +199,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) async fn manifest(&mut self, application_id: &str) -> AttemptResult<StoredManifest> {
-        let mut reader = ManifestReader::up_to(u64::MAX);
+        let mut reader = ManifestReader::default();
         let poll = || reader.read(self.cluster, self.admin, application_id);
         poll_to_completion(self.timer, READ_TIMEOUT.min(self.config.startup_timeout), poll).await
     }

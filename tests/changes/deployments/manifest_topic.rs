@@ -291,3 +291,32 @@ async fn a_broker_that_goes_away_during_inspection_is_named_and_nothing_is_writt
     assert_eq!(env.cluster_snapshot(), before);
     assert_count_continues(&env, GroupProtocol::Streams, t).await;
 }
+
+/// Another window size is recorded after start-up has read the manifest, and before the first task starts.
+#[tokio::test]
+async fn an_instance_that_another_version_overtakes_before_it_joins_processes_nothing() {
+    for protocol in PROTOCOLS {
+        let (env, t) = run_first_version(protocol).await;
+        let other = manifests(&env)[0]
+            .1
+            .replace(r#""generation":1"#, r#""generation":2"#)
+            .replace("60000", "120000");
+        let (direct, is_first) = (env.cluster.clone(), AtomicBool::new(true));
+        let overtake = move |_| {
+            if is_first.swap(false, Relaxed) {
+                direct
+                    .write(MANIFEST, StringSerde, StringSerde, [("2", &*other)])
+                    .unwrap();
+            }
+            Ok(())
+        };
+        env.write("in", [("ann", 1, t)]);
+        let cluster = HookedCluster(env.cluster.clone(), Arc::new(overtake));
+        let error = match env.app().start_on(cluster, windowed("clicks", 1, t)).await {
+            Ok(app) => crate::support::error_of(&app).await,
+            Err(error) => error,
+        };
+        assert!(error.message().contains("deployed meanwhile"), "{error}");
+        assert_eq!(env.values("out", "ann@0"), [1]);
+    }
+}

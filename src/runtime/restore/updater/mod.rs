@@ -317,7 +317,7 @@ impl StateUpdater {
                     // Do not start the task until the manifest, which describes this version of the topology, is stored
                     // in Kafka. If the task committed first and the process died, the next deployment would be compared
                     // with the previous version's manifest, and could drop the pending work of this version.
-                    Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
+                    Ok(Progress::Done) if self.parts.upkeep.awaits_manifest() => {
                         let pause = if std::mem::replace(&mut self.has_opened_task, true) {
                             BACKOFF
                         } else {

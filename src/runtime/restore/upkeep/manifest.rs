@@ -1,59 +1,82 @@
-//! Records a manifest that start-up has left for later, and stops the instance if another version was faster.
+//! Holds back the first task of an instance until the manifest topic confirms its version.
+//!
+//! Between start-up and that task, another version may have deployed, because it saw no member in the group. Start-up may
+//! also have left the manifest to be recorded now.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
     cluster::Admin,
+    dsl::{
+        engine::repeats,
+        topology::{
+            changes::manifest_of,
+            manifest::{Manifest, compare},
+        },
+    },
     error::{Error, ErrorKind},
     runtime::{
         io::{
             manifests::{ManifestReader, ManifestWriter},
             retry::{BACKOFF, Failure, POLL},
         },
-        shared::blueprint::Blueprint,
+        shared::{blueprint::Blueprint, preparations::non_rolling_change},
     },
 };
 
-pub(super) struct LateManifest {
+pub(super) struct ManifestCheck {
     blueprint: Arc<Blueprint>,
-    writer: ManifestWriter,
+    writer: Option<ManifestWriter>,
     reader: ManifestReader,
 }
 
-impl LateManifest {
+impl ManifestCheck {
     pub(super) fn new(b: &Arc<Blueprint>) -> Option<Self> {
-        let unrecorded = b.unrecorded.as_ref()?;
-        Some(Self {
+        (b.generation > 0).then(|| Self {
             blueprint: b.clone(),
-            writer: ManifestWriter::new(&b.cluster, &b.config, unrecorded, 0),
-            // Later generations were compared with this one.
-            reader: ManifestReader::up_to(unrecorded.manifest.generation),
+            writer: (b.unrecorded.as_ref()).map(|own| ManifestWriter::new(&b.cluster, &b.config, own, 0)),
+            reader: ManifestReader::default(),
         })
     }
 
     /// Returns `None` once tasks may start, or else the backoff before the next step.
     pub(super) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
-        let (b, own) = (&self.blueprint, &self.blueprint.unrecorded.as_ref()?.manifest);
-        if !self.writer.is_written {
-            let pause = self.writer.step(admin, now);
-            return pause.or(self.writer.is_written.then_some(Duration::ZERO));
+        let b = &self.blueprint;
+        if let Some(writer) = self.writer.as_mut().filter(|writer| !writer.is_written) {
+            return writer.step(admin, now).or(writer.is_written.then_some(Duration::ZERO));
         }
         if b.stop.requested() {
             return Some(BACKOFF);
         }
         b.state
             .fail(match self.reader.read(&*b.cluster, admin, &b.config.application_id) {
-                Ok(stored) if stored.get().is_none_or(|first| first.agrees_with(own)) => return None,
-                Ok(_) => Error::new(
-                    ErrorKind::TopologyChanged,
-                    "another version has recorded its manifest first",
-                )
-                .advised("start this instance again, which compares it with that version"),
+                Ok(stored) => self.conflict(stored.get()?)?,
                 Err(Failure::Fatal(error)) => error,
-                Err(Failure::Retriable(_)) => return Some(BACKOFF),
+                Err(Failure::Retriable(error)) => {
+                    repeats::warn("no task starts until the manifest can be read", error.to_string());
+                    return Some(BACKOFF);
+                }
                 Err(Failure::Pending(_) | Failure::Unfinished(_)) => return Some(POLL),
             });
         b.stop.request();
         Some(BACKOFF)
+    }
+
+    fn conflict(&self, current: &Manifest) -> Option<Error> {
+        let b = &self.blueprint;
+        let own = manifest_of(&b.topology, &b.config.application_id);
+        let message = if current.generation > b.generation {
+            let changes = compare(&own, current);
+            format!(
+                "another version has been deployed meanwhile: {}",
+                non_rolling_change(&own, current, &changes)?.what
+            )
+        } else if self.writer.is_some() && !current.agrees_with(&own) {
+            "another version has recorded its manifest first".to_owned()
+        } else {
+            return None;
+        };
+        let error = Error::new(ErrorKind::TopologyChanged, message);
+        Some(error.advised("start this instance again, which compares it with that version"))
     }
 }

@@ -8,7 +8,7 @@ mod replicas;
 
 use std::{sync::Arc, time::Duration};
 
-use manifest::LateManifest;
+use manifest::ManifestCheck;
 use partitions::PartitionCountRefresh;
 use purge::Purge;
 pub(crate) use purge::PurgeableOffsets;
@@ -51,7 +51,7 @@ pub(crate) struct Upkeep {
     purge: Purge,
     partitions: PartitionCountRefresh,
     replicas: ReplicationCheck,
-    manifest: Option<LateManifest>,
+    manifest: Option<ManifestCheck>,
 }
 
 impl Upkeep {
@@ -60,11 +60,11 @@ impl Upkeep {
             purge: Purge::new(processed, b.config.repartition_purge_interval),
             partitions: PartitionCountRefresh::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
             replicas: ReplicationCheck::new(&b.topology, &b.config.application_id),
-            manifest: LateManifest::new(b),
+            manifest: ManifestCheck::new(b),
         }
     }
 
-    pub(in crate::runtime) fn has_unrecorded_manifest(&self) -> bool {
+    pub(in crate::runtime) fn awaits_manifest(&self) -> bool {
         self.manifest.is_some()
     }
 
@@ -74,8 +74,8 @@ impl Upkeep {
             self.replicas.check(admin);
         }
         let mut next = self.purge.step(admin, now);
-        if let Some(writer) = self.manifest.as_mut().filter(|_| running) {
-            match writer.step(admin, now) {
+        if let Some(check) = self.manifest.as_mut().filter(|_| running) {
+            match check.step(admin, now) {
                 Some(pause) => next = earlier_wakeup(next, Next::WaitUntil(now + pause)),
                 None => self.manifest = None,
             }

@@ -59,6 +59,8 @@ pub(super) struct Plan {
     pub(super) assumes_no_other_version: bool,
     /// Whether the stored manifest allows the compact format of offset metadata.
     pub(super) reads_compact_offsets: bool,
+    /// The generation of the stored manifest, or zero.
+    pub(super) generation: u64,
     /// The accepted changes.
     pub(super) changes: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -75,6 +77,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         assumes_no_other_version: false,
         reads_compact_offsets: false,
+        generation: 0,
         changes: Vec::new(),
         warnings: Vec::new(),
         migrations: Vec::new(),

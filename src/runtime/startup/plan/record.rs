@@ -14,7 +14,7 @@ use crate::{
 /// Adds the action that records the manifest, unless that is already stored, unneeded or inaccessible.
 pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
-    plan.reads_compact_offsets = old.reads_compact_offsets;
+    (plan.generation, plan.reads_compact_offsets) = (old.generation, old.reads_compact_offsets);
     let is_stateless = new.internal_topics().is_empty() && new.stores.is_empty() && new.history.is_empty();
     let may_be_rejected = match review.stored {
         StoredManifest::Manifest(stored) if stored.agrees_with(new) => return Ok(()),

@@ -11,7 +11,7 @@ use crate::{
     },
     runtime::{
         io::manifests::StoredManifest,
-        shared::preparations::incomplete_source_error,
+        shared::preparations::{incomplete_source_error, non_rolling_change},
         startup::facts::{Known, Unknown, has_processed},
     },
     task::order::HistoryPhase,
@@ -119,27 +119,11 @@ impl<'a> Review<'a> {
         Ok(())
     }
 
-    /// Returns a change that rules out a rolling upgrade. Such a change is safe only if the previous version writes
-    /// nothing more and is never assigned a task again.
     pub(super) fn non_rolling_change(&self) -> Option<&Change> {
         if self.accepts_all() || !self.has_manifest() {
             return None;
         }
-        let mut rollback = compare(self.new, &self.old);
-        rollback.retain(|change| {
-            matches!(
-                change.verdict,
-                Verdict::Rejected {
-                    risk: Risk::OpenWindows,
-                    ..
-                }
-            ) && self.old.stores.contains_key(&change.name)
-        });
-        self.changes.iter().find(|change| match change.verdict {
-            // `risks::history_conflict` checks for running members itself.
-            Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
-            _ => rollback.iter().any(|back| back.name == change.name),
-        })
+        non_rolling_change(&self.old, self.new, &self.changes)
     }
 
     /// Rejects a table that would be restored from a source topic with fewer rows than its changelog.
