@@ -42,9 +42,11 @@ impl<K: 'static, V: 'static> TableFilter<K, V> {
             .then_some(value))
     }
     fn update(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let new = self
-            .passing_value(cx, change.key, change.new)
-            .or_else(|error| cx.new_row_failed(error, &change))?;
+        let new = match self.passing_value(cx, change.key, change.new) {
+            // As in Kafka Streams, the stored row stays. It is what the next update retracts.
+            Err(error) if self.output.is_stored() && !cx.time.has_event_time_settings.get() => return Err(error),
+            passed => passed.or_else(|error| cx.new_row_failed(error, &change))?,
+        };
         let old = self
             .passing_value(cx, change.key, change.old.filter(|_| self.output.needs_old_value()))
             .or_else(|error| cx.old_row_failed(error))?;

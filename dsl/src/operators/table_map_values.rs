@@ -75,9 +75,9 @@ impl<K: 'static, V: 'static, V2: 'static> TableMapValues<K, V, V2> {
         let origin = (change.timestamp, change.headers);
         let new = match self.mapping.map(cx, change.key, change.new, origin) {
             Ok(new) => new,
-            // As in Kafka Streams, a skipped update has no output if no operator knows of an earlier result.
+            // As in Kafka Streams, a skipped update has no output if the earlier result is stored or unknown.
             Err(error)
-                if change.old.is_none() && !self.output.is_stored() && !cx.time.has_event_time_settings.get() =>
+                if (change.old.is_none() || self.output.is_stored()) && !cx.time.has_event_time_settings.get() =>
             {
                 return Err(error);
             }
