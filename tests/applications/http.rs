@@ -46,7 +46,7 @@ pub(crate) async fn serve(app: &KafkaStreams, port: u16) {
     until_listening(port).await;
 }
 
-async fn until_listening(port: u16) {
+pub(crate) async fn until_listening(port: u16) {
     let is_open = || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
     until("the port is open", is_open).await;
 }

@@ -278,6 +278,7 @@ async fn store_with_duplicates_reports_why_it_cannot_be_queried() {
     let app = support::app(dir.path());
     tokio::spawn(HttpService::new(app.handle()).serve(port));
     let _app = start_app(app, &cluster(), topology).await;
+    crate::http::until_listening(port).await;
     let (status, body) = get(port, &path, "").await;
     assert!(status == 404 && body.contains("retains duplicates"), "{status} {body}");
 }
