@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use super::{MS, SECOND, STOP_TIMEOUT_US, Simulation, StepResult, micros};
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, TaskId},
     runtime::startup::{DeploymentPlan, steps::Steps},
     state::StateEngine,
     testing::{
@@ -54,7 +54,11 @@ impl Simulation<'_> {
     }
 
     pub(super) fn wait_until_started(&mut self) -> StepResult {
-        let is_decided = |sim: &mut Self| Ok(sim.is_rejected() || sim.instances.iter().any(Instance::is_running));
+        self.wait_until(Instance::is_running)
+    }
+
+    fn wait_until(&mut self, is_ready: impl Fn(&Instance) -> bool) -> StepResult {
+        let is_decided = |sim: &mut Self| Ok(sim.is_rejected() || sim.instances.iter().any(&is_ready));
         if !self.advance(self.now() + START_TIMEOUT_US, is_decided)? {
             let ended = self.end_faults();
             if !self.advance(ended + self.plan.recovery_bound_us(), is_decided)? {
@@ -115,6 +119,9 @@ impl Simulation<'_> {
             ));
         }
         let Some(error) = rejection else {
+            // In a classic group, the removal of a store is recorded only with the first task. An earlier rollback
+            // would rightly report its changelog as lost.
+            self.wait_until(|instance| rollout.deleted.is_empty() || instance.has_active(TaskId::new(0, 0)))?;
             return Ok(true);
         };
         if rollout.expects_acceptance {
