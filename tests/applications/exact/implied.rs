@@ -8,7 +8,7 @@ use millstream::{
 
 use crate::support::{
     RawWriter, TIMEOUT, assert_error, set_topic_config,
-    site::{DAY, HOUR, MINUTE, TestEnv, ago},
+    site::{DAY, HOUR, MINUTE, TestEnv, ago, now_ms},
 };
 
 pub(super) fn exact(define: impl FnOnce(&StreamsBuilder)) -> Topology {
@@ -131,7 +131,7 @@ fn a_topology_that_keeps_its_keys_gets_no_topic_or_lane_and_keeps_its_cache() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn aborted_and_future_records_do_not_count() {
-    let (env, now) = (TestEnv::new(&["in", "out"], 1), ago(0));
+    let (env, now) = (TestEnv::new(&["in", "out"], 1), now_ms());
     let mut writer = RawWriter::in_transaction(&env.cluster, "in", TIMEOUT);
     writer.send(0, Some(b"a"), Some(&7_i64.to_be_bytes()), None);
     writer.flush();
@@ -146,7 +146,7 @@ async fn aborted_and_future_records_do_not_count() {
 fn the_driver_and_a_replay_reject_only_the_future() {
     let (topology, rows) = (
         copy(skipping("in")),
-        [(1, ago(400 * DAY)), (2, ago(0)), (3, ago(-50 * MINUTE))],
+        [(1, ago(400 * DAY)), (2, ago(0)), (3, now_ms() + 50 * MINUTE)],
     );
     assert_eq!(drive(&TopologyTestDriver::new(&topology).unwrap(), &rows), [1, 2]);
     let yesterday = TopologyTestDriver::builder(&topology).initial_wall_clock_ms(ago(DAY));
