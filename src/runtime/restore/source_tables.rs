@@ -7,7 +7,16 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::updater::{OpenedTask, UpdaterParts, restore_error};
-use crate::{cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition}, config::{StreamsConfig, TopologyChanges}, dsl::engine::{StoreDefinition, Subtopology, Topology}, error::Result, restore::{Changelog, Replay}, runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::preparations::incomplete_source_error}, state::{StoreIndex, TaskDatabase}, task::{CommittedMetadata, LoggedStores, TableMarker}};
+use crate::{
+    cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
+    config::{StreamsConfig, TopologyChanges},
+    dsl::engine::{StoreDefinition, Subtopology, Topology},
+    error::Result,
+    restore::{Changelog, Replay},
+    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::preparations::incomplete_source_error},
+    state::{StoreIndex, TaskDatabase},
+    task::{CommittedMetadata, LoggedStores, TableMarker},
+};
 
 /// The name of a metadata entry in a task's database. It has one line `<store> <topic>` per store, which names the
 /// topic that the store's checkpoint refers to.
