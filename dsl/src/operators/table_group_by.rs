@@ -17,7 +17,7 @@ use crate::{
     },
     stream::factory,
     table::{
-        emitted::{Emitted, EmittedPlan, Previous},
+        emitted::{Emitted, EmittedPlan, old_and_new},
         faults,
     },
 };
@@ -111,19 +111,9 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
         change: &Change<'_, K, V>,
         keys: &mut KeyPair,
     ) -> Result<[Option<Regrouped<K2, V2>>; 2], Box<ProcessError>> {
-        let mut new = self
-            .select(cx, change.key, change.new)
-            .or_else(|error| cx.new_row_failed(error, change))?;
-        let previous = match &self.emitted {
-            Some(emitted) => emitted.replace(cx, change, &mut new)?,
-            None => Previous::Unknown,
-        };
-        let old = match previous {
-            Previous::Known(old) => old,
-            Previous::Unknown => self
-                .select(cx, change.key, change.old)
-                .or_else(|error| cx.stored_row_failed(error))?,
-        };
+        let [old, new] = old_and_new(cx, change, self.emitted.as_ref(), |row| {
+            self.select(cx, change.key, row)
+        })?;
         keys.clear();
         let (new, old) = match (new, old) {
             (Some((key, new)), Some((old_key, old))) if self.combines_changes => {

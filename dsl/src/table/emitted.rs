@@ -98,7 +98,7 @@ pub(crate) struct Emitted<K, T> {
 }
 
 /// What an operator has emitted for a key.
-pub(crate) enum Previous<T> {
+enum Previous<T> {
     Known(Option<T>),
     /// There is no store, or the window has expired from it while a cache or a join delayed the update.
     Unknown,
@@ -151,7 +151,7 @@ impl<K: 'static, T: 'static> Emitted<K, T> {
 impl<K, T> Emitted<K, T> {
     /// Stores the result of an update, and returns the previous one. If it cannot be stored and the handler skips
     /// that, `new` becomes `None`, because it could never be retracted.
-    pub(crate) fn replace<V>(
+    fn replace<V>(
         &self,
         cx: &TaskContext,
         change: &Change<'_, K, V>,
@@ -202,6 +202,26 @@ impl<K, T> Emitted<K, T> {
                 .map(drop),
         }
     }
+}
+
+/// Returns the old and the new result of an update. `compute` gives the old one only if `emitted` does not have it.
+#[inline]
+pub(crate) fn old_and_new<K, V, T>(
+    cx: &TaskContext,
+    change: &Change<'_, K, V>,
+    emitted: Option<&Emitted<K, T>>,
+    compute: impl Fn(Option<&V>) -> Result<Option<T>, Box<ProcessError>>,
+) -> Result<[Option<T>; 2], Box<ProcessError>> {
+    let mut new = compute(change.new).or_else(|error| cx.new_row_failed(error, change))?;
+    let previous = match emitted {
+        Some(emitted) => emitted.replace(cx, change, &mut new)?,
+        None => Previous::Unknown,
+    };
+    let old = match previous {
+        Previous::Known(old) => old,
+        Previous::Unknown => compute(change.old).or_else(|error| cx.stored_row_failed(error))?,
+    };
+    Ok([old, new])
 }
 
 /// The keys for which a filter or a join without a store has emitted a row.

@@ -8,7 +8,7 @@ use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
     serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write, write_key},
     table::{
-        emitted::{Emitted, Previous},
+        emitted::{Emitted, old_and_new},
         faults,
     },
 };
@@ -86,19 +86,9 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         change: &Change<'_, K, V>,
         scratch: &mut Scratch,
     ) -> Result<Plan<KO>, Box<ProcessError>> {
-        let mut new = self
-            .extract(cx, change.key, change.new)
-            .or_else(|error| cx.new_row_failed(error, change))?;
-        let previous = match &self.emitted {
-            Some(emitted) => emitted.replace(cx, change, &mut new)?,
-            None => Previous::Unknown,
-        };
-        let old = match previous {
-            Previous::Known(old) => old,
-            Previous::Unknown => self
-                .extract(cx, change.key, change.old)
-                .or_else(|error| cx.stored_row_failed(error))?,
-        };
+        let [old, new] = old_and_new(cx, change, self.emitted.as_ref(), |row| {
+            self.extract(cx, change.key, row)
+        })?;
         match (&old, &new) {
             (None, None) => return Ok([None, None]),
             // A row without a foreign key has no result.
