@@ -87,6 +87,11 @@ pub(super) fn is_internal(topic: &TopicRef) -> bool {
     matches!(topic, TopicRef::Internal(_))
 }
 
+/// Only the internal topics of a foreign-key join end in `-topic`.
+pub(super) fn is_foreign_key_topic(topic: &TopicRef) -> bool {
+    is_internal(topic) && topic.name().ends_with("-topic")
+}
+
 pub(super) fn timing(node: &Node) -> Option<&Timing> {
     node.processor()?.timing()
 }

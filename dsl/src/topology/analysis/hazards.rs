@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use crate::topology::{
     Hazard, OrderPlan, Risk, StoreBuilder, TopicRef, TopologyWriter,
     manifest::Kind,
-    node::{Node, Role, ancestors, is_internal, reachable, store_owner, timing, with_upstream},
+    node::{Node, Role, ancestors, is_foreign_key_topic, is_internal, reachable, store_owner, timing, with_upstream},
 };
 
 pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
@@ -159,7 +159,7 @@ fn unordered_output(writer: &TopologyWriter, order: &OrderPlan, sink: usize) -> 
         let sources = ancestors(nodes, sink)
             .into_iter()
             .filter_map(|n| Some((n, nodes[n].source_topics().pop()?)));
-        let sources = sources.filter(|(_, topic)| !(is_internal(topic) && topic.name().ends_with("-topic")));
+        let sources = sources.filter(|(_, topic)| !is_foreign_key_topic(topic));
         BTreeSet::from_iter(sources.map(|(n, topic)| order.lane_of(&topic).ok_or(n)))
     };
     let first = nodes

@@ -12,7 +12,10 @@ use std::{
 use super::time_flow::TimeFlow;
 use crate::topology::{
     Hazard, Risk, SinkTarget, SourceTopics, Subtopology, TopicRef, TopologyWriter,
-    node::{Node, NodeKind, Role, async_settings, descendants, internal_sink, is_internal, reachable, store_owner},
+    node::{
+        Node, NodeKind, Role, async_settings, descendants, internal_sink, is_foreign_key_topic, is_internal, reachable,
+        store_owner,
+    },
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
@@ -275,8 +278,8 @@ fn lane_labels(sources: &[Source], hazards: &mut Vec<Hazard>) -> Vec<usize> {
             labels = merged_labels;
         } else if let Some(store) = sources[a].shared_store(&sources[b])
             && let (Some(first), Some(second)) = (sources[a].topics.first(), sources[b].topics.first())
-            // Only foreign-key join topics end in `-topic`. That join discards outdated responses, so do not warn.
-            && !(is_internal(second) && second.name().ends_with("-topic"))
+            // A foreign-key join discards outdated responses, so do not warn.
+            && !is_foreign_key_topic(second)
         {
             let text = format!(
                 "records of {} and {} meet in the store {store}, but one input depends on the other and cannot wait for it, so \
