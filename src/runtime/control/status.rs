@@ -7,7 +7,7 @@ use crate::{
     error::{Error, ErrorKind},
     log_throttle,
     membership::{GroupStatus, StatusCode},
-    runtime::shared::state_machine::StateMachine,
+    runtime::{io::retry::is_transient, shared::state_machine::StateMachine},
 };
 
 /// How long the group may report incorrect partitioning before that is an error.
@@ -125,7 +125,7 @@ impl CoordinatorOutage {
     /// Records the result of a request. A retriable error is stored in `state`, so that a caller that times out can
     /// report the cause. An outage is logged once it has lasted for `OUTAGE_WARNING_DELAY`.
     pub(super) fn record_result(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
-        let error = error.filter(|e| matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown));
+        let error = error.filter(|e| is_transient(e.class));
         state.set_coordinator_error(error.map(|e| e.message.clone()));
         let Some(error) = error else {
             self.since = None;

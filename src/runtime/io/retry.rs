@@ -88,9 +88,13 @@ pub(in crate::runtime) fn pending(what: &str) -> Failure {
     Failure::Pending(Error::new(ErrorKind::BrokerUnavailable, what))
 }
 
+pub(in crate::runtime) fn is_transient(class: ErrorClass) -> bool {
+    matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
+}
+
 /// Converts a client error. An unknown topic is retriable, because its creation may still be in progress.
 pub(in crate::runtime) fn retry_if_transient(error: ClusterError) -> Error {
-    let retry = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || error.is_unknown_topic();
+    let retry = is_transient(error.class) || error.is_unknown_topic();
     if retry {
         Error::new(ErrorKind::Retry, error.message.clone()).caused_by(error)
     } else {

@@ -11,16 +11,14 @@ use super::{
     session::{BATCH_OFFSETS, Offsets, Session},
 };
 use crate::{
-    cluster::{
-        self, Admin, Cluster, ErrorClass, GroupDescription, Isolation, OffsetToCommit, codes::UNSUPPORTED_VERSION,
-    },
+    cluster::{self, Admin, Cluster, GroupDescription, Isolation, OffsetToCommit, codes::UNSUPPORTED_VERSION},
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
         connect::ConnectorSetup,
         io::{
             manifests::{ManifestWriter, UnrecordedManifest},
-            retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure},
+            retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},
         },
         shared::topology::backup_group,
     },
@@ -64,9 +62,7 @@ pub(super) async fn apply(
                 setting,
                 only_raises,
             } => match configure_topic(session.admin, topic, setting, *only_raises) {
-                Err(error)
-                    if error.is_unknown_topic() || !matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) =>
-                {
+                Err(error) if error.is_unknown_topic() || !is_transient(error.class) => {
                     tracing::warn!(topic, ?setting, %error, "could not change the settings of an internal topic; change them with kafka-configs");
                 }
                 outcome => outcome?,
@@ -124,7 +120,7 @@ fn configure_group(session: &mut Session<'_>, configs: &[(String, String)]) -> A
             tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
             Ok(())
         }
-        Err(error) if !matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => {
+        Err(error) if !is_transient(error.class) => {
             let message = format!("the cluster rejected settings of the group {group}: {}", error.message);
             Err(Error::new(ErrorKind::Configuration, message).caused_by(error).into())
         }

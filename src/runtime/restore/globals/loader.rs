@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
-use super::{Clients, GlobalThreadFactory, completeness::Completeness, dead_letters::DeadLetters, is_transient};
+use super::{Clients, GlobalThreadFactory, completeness::Completeness, dead_letters::DeadLetters};
 use crate::{
     clock::Now,
     cluster::{ClusterError, Consumer, ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
@@ -12,7 +12,7 @@ use crate::{
     restore::{is_too_old, keys},
     runtime::{
         REQUEST_TIMEOUT,
-        io::retry::retry_if_transient,
+        io::retry::{is_transient, retry_if_transient},
         restore::{identity::TopicIds, tombstone_retention::TombstoneRetention},
         shared::blueprint::Blueprint,
     },

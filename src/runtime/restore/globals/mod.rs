@@ -24,7 +24,7 @@ use loader::GlobalStoreLoader;
 
 use crate::{
     clock::Now,
-    cluster::{Admin, Consumer, ConsumerConfig, ErrorClass, Waker},
+    cluster::{Admin, Consumer, ConsumerConfig, Waker},
     dsl::engine::CompleteUntil,
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
@@ -246,8 +246,4 @@ impl GlobalRunner {
             tracing::warn!(error = %e, "the global stores were not closed cleanly; the next start reads what is missing");
         }
     }
-}
-
-fn is_transient(class: ErrorClass) -> bool {
-    matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
 }

@@ -11,9 +11,9 @@ use std::{
 
 use super::{PeriodicTimer, REQUEST_TIMEOUT};
 use crate::{
-    cluster::{Admin, ClusterError, ErrorClass, TopicPartition, codes::OFFSET_OUT_OF_RANGE},
+    cluster::{Admin, ClusterError, TopicPartition, codes::OFFSET_OUT_OF_RANGE},
     dsl::engine::Topology,
-    runtime::{Next, shared::topology::repartition_topics},
+    runtime::{Next, io::retry::is_transient, shared::topology::repartition_topics},
 };
 
 type Offsets = BTreeMap<TopicPartition, i64>;
@@ -111,9 +111,7 @@ impl Purge {
     /// Logs a failed purge. It warns only once, because the usual cause is a missing ACL, and the application keeps
     /// working without purging.
     fn log_failure(&mut self, topic: &str, error: &ClusterError) {
-        if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown)
-            || std::mem::replace(&mut self.has_warned, true)
-        {
+        if is_transient(error.class) || std::mem::replace(&mut self.has_warned, true) {
             tracing::debug!(topic, %error, "processed records could not be deleted; retrying later");
             return;
         }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::{
-    cluster::{Admin, ErrorClass},
+    cluster::Admin,
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
-    runtime::{REQUEST_TIMEOUT, shared::topology::external_names, startup::steps::Timer},
+    runtime::{REQUEST_TIMEOUT, io::retry::is_transient, shared::topology::external_names, startup::steps::Timer},
 };
 
 /// Checks that the brokers respond, the source topics exist, and joined topics are co-partitioned. Returns the
@@ -40,7 +40,7 @@ pub(crate) async fn check(
                     return Err(Error::new(ErrorKind::MissingSourceTopic, message));
                 }
             }
-            Err(error) if !matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => return Err(error.into()),
+            Err(error) if !is_transient(error.class) => return Err(error.into()),
             Err(error) if left.is_zero() => {
                 let message = format!("the brokers cannot be reached: {}", error.message);
                 return Err(Error::new(ErrorKind::BrokerUnavailable, message).caused_by(error));
