@@ -48,30 +48,31 @@ impl ManifestCheck {
         if b.stop.requested() {
             return Some(BACKOFF);
         }
-        b.state
-            .fail(match self.reader.read(&*b.cluster, admin, &b.config.application_id) {
-                Ok(stored) => self.conflict(stored.get()?)?,
-                Err(Failure::Fatal(error)) => error,
-                Err(Failure::Retriable(error)) => {
-                    repeats::warn("no task starts until the manifest can be read", error.to_string());
-                    return Some(BACKOFF);
-                }
-                Err(Failure::Pending(_) | Failure::Unfinished(_)) => return Some(POLL),
-            });
+        let error = match self.reader.read(&*b.cluster, admin, &b.config.application_id) {
+            Ok(stored) => self.conflict(stored.get()?)?,
+            Err(Failure::Fatal(error)) => error,
+            Err(Failure::Retriable(error)) => {
+                repeats::warn("no task starts until the manifest can be read", error.to_string());
+                return Some(BACKOFF);
+            }
+            Err(Failure::Pending(_) | Failure::Unfinished(_)) => return Some(POLL),
+        };
+        b.state.fail(error);
         b.stop.request();
         Some(BACKOFF)
     }
 
     fn conflict(&self, current: &Manifest) -> Option<Error> {
         let b = &self.blueprint;
-        let own = manifest_of(&b.topology, &b.config.application_id);
+        let own = || manifest_of(&b.topology, &b.config.application_id);
         let message = if current.generation > b.generation {
+            let own = own();
             let changes = compare(&own, current);
             format!(
                 "another version has been deployed meanwhile: {}",
                 non_rolling_change(&own, current, &changes)?.what
             )
-        } else if self.writer.is_some() && !current.agrees_with(&own) {
+        } else if self.writer.is_some() && !current.agrees_with(&own()) {
             "another version has recorded its manifest first".to_owned()
         } else {
             return None;
