@@ -21,7 +21,7 @@ fn copy(source: Consumed<String, i64>) -> Topology {
     exact(|builder| builder.stream(source).to("out"))
 }
 
-fn skipping(topic: &str) -> Consumed<String, i64> {
+pub(super) fn skipping(topic: &str) -> Consumed<String, i64> {
     Consumed::topic(topic).on_error(LogAndContinue)
 }
 

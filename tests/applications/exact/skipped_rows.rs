@@ -1,11 +1,10 @@
 //! A row whose failure a handler has skipped counts as absent, under `new()` and `exact()`.
 use millstream::prelude::*;
 
-use super::retractions::{Table, total};
-
-fn skipping(topic: &str) -> Consumed<String, i64> {
-    Consumed::topic(topic).on_error(LogAndContinue)
-}
+use super::{
+    implied::skipping,
+    retractions::{Table, total},
+};
 
 /// Gives the row `a` each value in turn, and checks the result. The second table has the row `a` with the value 1.
 fn check(steps: &[(Option<i64>, Option<i64>)], derive: fn(&Table, &Table) -> Table) {
