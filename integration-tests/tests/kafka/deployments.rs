@@ -115,8 +115,17 @@ fn the_manifest_rejects_another_window_size_and_the_loss_of_pending_results() {
                 app.close(CloseOptions::default()).await
             })
         };
+        let dry_run = |topology| {
+            let app = app(id, server.bootstrap(), &dir).group_protocol(protocol);
+            runtime.block_on(app.dry_run(topology)).unwrap()
+        };
+        let plan = dry_run(windows(1, true)).to_string();
+        assert!(plan.contains(&format!("{id}-counts-changelog: 2 partitions")), "{plan}");
+        assert!(!observer.topics().unwrap().iter().any(|topic| topic.starts_with(id)));
         run(windows(1, true), false).unwrap();
         for (topology, part) in [(windows(2, true), "window size"), (windows(1, false), "1 are pending")] {
+            let plan = dry_run(topology.clone());
+            assert!(plan.rejections().iter().any(|e| e.message().contains(part)), "{plan}");
             let error = run(topology, false).unwrap_err();
             assert!(error.message().contains(part), "{error}");
         }
@@ -172,6 +181,49 @@ fn a_version_with_reordered_subtopologies_counts_nothing_twice_in_a_classic_grou
             assert_eq!(result.value.as_deref(), Some(&count.to_be_bytes()[..]), "{topic}");
         }
     }
+}
+
+#[test]
+fn an_exact_topology_with_default_settings_counts_a_backlog_across_a_restart() {
+    let server = KafkaServer::shared().unwrap();
+    let (observer, runtime) = (server.observer().unwrap(), Runtime::new().unwrap());
+    observer
+        .create_topics(&["exact-payments", "exact-sales"], PARTITIONS)
+        .unwrap();
+    let builder = StreamsBuilder::exact();
+    builder
+        .stream::<String, String>("exact-payments")
+        .group_by(|_, merchant| merchant.clone())
+        .windowed_by(TimeWindows::of(minutes(1)).grace(seconds(0)))
+        .count()
+        .to_stream()
+        .map(|key, count| (format!("{} {}", key.key, key.window.start), count.unwrap().to_string()))
+        .to("exact-sales");
+    let topology = builder.build().unwrap();
+    let mut expected = BTreeMap::<String, u64>::new();
+    for numbers in [0..1_000, 1_000..2_000] {
+        // Five cards leave some partitions empty.
+        let payments = Vec::from_iter(numbers.map(|n: i64| {
+            let (merchant, time) = (format!("merchant-{}", n % 7), 1_700_000_000_000 + n * 1_000);
+            *expected
+                .entry(format!("{merchant} {}", time - time % 60_000))
+                .or_default() += 1;
+            NewRecord::new(format!("card-{}", n % 5), merchant).at_ms(time)
+        }));
+        observer.produce("exact-payments", &payments).unwrap();
+        let dir = tempdir().unwrap();
+        let app = KafkaStreams::builder("exact").bootstrap_servers(server.bootstrap());
+        let app = runtime
+            .block_on(app.state_dir(dir.path()).start(topology.clone()))
+            .unwrap();
+        runtime.block_on(app.until_caught_up(TIMEOUT)).unwrap();
+        runtime.block_on(app.close(CloseOptions::default())).unwrap();
+    }
+    let sales = observer.read_committed("exact-sales").unwrap();
+    let sales = sales
+        .iter()
+        .map(|sale| (sale.key_text().to_owned(), sale.value_text().parse().unwrap()));
+    assert_eq!(BTreeMap::from_iter(sales), expected);
 }
 
 mod extended {
