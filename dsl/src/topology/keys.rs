@@ -60,7 +60,7 @@ pub(crate) struct KeyFormat {
     pub(crate) value: Option<AnySerde>,
 }
 
-/// A key of the user's type that is a part of row keys.
+/// A key of the user's type that is a part of a row.
 #[derive(Clone)]
 pub struct EmbeddedKey {
     pub(super) codec: Arc<dyn KeyCodec>,
@@ -77,6 +77,11 @@ impl EmbeddedKey {
     pub fn is_current(&self, row_key: &[u8]) -> Option<Result<bool, SerdeError>> {
         let key = (self.extract)(row_key)?;
         Some(self.codec.canonical(&key).map(|current| current == key))
+    }
+
+    /// Returns the key of a row if the serde reads it, but now writes other bytes.
+    pub fn outdated(&self, row: &[u8]) -> Option<Vec<u8>> {
+        (self.extract)(row).filter(|key| self.codec.canonical(key).is_ok_and(|current| current != *key))
     }
 }
 

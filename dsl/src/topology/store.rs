@@ -43,6 +43,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) keys: Option<super::keys::KeyFormat>,
     /// The keys within the row keys of an operator whose rows cannot be migrated.
     pub(crate) embedded_keys: Vec<super::keys::EmbeddedKey>,
+    /// The record key within each value, if the store holds records that are not processed yet.
+    pub(crate) held_key: Option<super::keys::EmbeddedKey>,
     /// Finds the new partition of each row when the partition count grows. `None` if hashing the key is enough.
     pub(crate) mover: Option<super::growth::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
@@ -72,6 +74,7 @@ impl StoreBuilder {
             text: None,
             keys: None,
             embedded_keys: Vec::new(),
+            held_key: None,
             mover: None,
             ttl: None,
             lead_ms: None,

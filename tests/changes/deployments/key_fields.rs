@@ -248,3 +248,43 @@ async fn rolling_features_alone_reject_a_new_key_field() {
     );
     assert_outcome(old, new, Some("cannot be converted")).await;
 }
+
+/// Counts after a call that never returns, so all records stay in the async operator.
+fn stalled<K>(key: fn(String) -> K) -> Topology
+where
+    K: Clone + Serialize + serde::de::DeserializeOwned + Send + Sync + 'static,
+{
+    let builder = StreamsBuilder::new();
+    let call = |_| std::future::pending::<Result<String, std::io::Error>>();
+    let _ = builder
+        .stream::<String, String>("in")
+        .select_key(move |_, id| key(id.clone()))
+        .repartition_with(Repartitioned::named("by-merchant").key_serde(json()))
+        .map_values_async(call, Async::named("score").timeout(minutes(4)))
+        .group_by_key()
+        .count_with("counts");
+    builder.build().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_held_by_an_async_operator_reveal_a_new_key_field() {
+    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    cluster.create_topics(&["in"], 3).unwrap();
+    cluster.write("in", StringSerde, StringSerde, payments()).unwrap();
+    let start =
+        |topology| KafkaStreams::with_config(config().state_dir(dir.path())).start_on(cluster.clone(), topology);
+    let bytes = || OptionSerde::new(BytesSerde);
+    let held = || {
+        cluster
+            .read("app-score-held-records-changelog", bytes(), bytes())
+            .map_or(0, |rows| rows.len())
+    };
+    // The second start shows that held records alone cause no rejection.
+    for _ in 0..2 {
+        let app = start(stalled(|id| OldMerchant { id })).await.unwrap();
+        crate::support::until("all records are held", || held() >= 20).await;
+        app.close(CloseOptions::default()).await.unwrap();
+    }
+    let error = start(stalled(|id| Merchant { id, region: None })).await.err().unwrap();
+    crate::support::assert_error(&error, ErrorKind::TopologyChanged, "its rows cannot move");
+}

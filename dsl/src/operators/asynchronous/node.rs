@@ -7,13 +7,14 @@ use super::{
     Async, CallOrder,
     operator::{Input, Operator, Output, Plan},
     pool::Function,
+    row::HeldRecord,
 };
 use crate::{
     engine::{AnyPort, Children, Holding, NodeFactory, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
     serde::SharedSerde,
     store::Store,
     stream::{Derived, KStream},
-    topology::{GraphNode, StoreBuilder, TopologyWriter, manifest},
+    topology::{GraphNode, StoreBuilder, TopologyWriter, keys::EmbeddedKey, manifest},
 };
 
 /// Turns the result of a call into output records.
@@ -41,10 +42,12 @@ impl NodeFactory for AsyncFactory {
     }
 }
 
-fn held_store(operator: &str) -> StoreBuilder {
+fn held_store<K: 'static>(operator: &str, key: &SharedSerde<K>) -> StoreBuilder {
     let name = format!("{operator}{}", manifest::HELD_RECORDS).into();
     let settings = manifest::Settings::of(manifest::Kind::HeldRecords);
-    StoreBuilder::persistent(name, StoreKind::Raw, settings).repeating_output()
+    let mut store = StoreBuilder::persistent(name, StoreKind::Raw, settings).repeating_output();
+    store.held_key = Some(EmbeddedKey::new(key, |row| HeldRecord::decode(row)?.input.key));
+    store
 }
 
 impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
@@ -72,7 +75,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let (key, value) = serdes.unzip();
         let key = builder.resolve_serde(&name, key.as_ref(), self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, value.as_ref(), self.value_serde.as_ref());
-        let mut stores = vec![held_store(&name)];
+        let mut stores = vec![held_store(&name, &key)];
         if let Some(state) = kind.state.clone() {
             let store = Store::<K, S>::key_value(name.clone()).with(key.clone(), state);
             stores.push(store.resolve(&mut builder));

@@ -94,6 +94,12 @@ pub fn unconvertible_keys(topology: &Topology, store: &str) -> Vec<EmbeddedKey> 
     keys.filter(|key| !key.codec.is_unique()).cloned().collect()
 }
 
+/// Returns the key of the records that a store holds for an async operator, unless it has only one encoding.
+pub fn held_key(topology: &Topology, store: &str) -> Option<EmbeddedKey> {
+    let key = topology.store_named(store)?.held_key.clone();
+    key.filter(|key| !key.codec.is_unique())
+}
+
 /// Returns the node that writes a store and its ancestors, depth first. The order determines which route a key uses.
 fn upstream_of(nodes: &[Node], store: &str) -> Vec<usize> {
     depth_first_upstream(nodes, Vec::from_iter(store_owner(nodes, store)))

@@ -14,6 +14,6 @@ pub use backfill::{BackfillPlan, plan_backfill};
 pub use dry_run::{CommittedTask, predict_backfill};
 pub use growth::{coupled_clocks, stateful_inputs, store_move};
 pub use input_partitioning::{input_key_holders, inputs_with_source_keys, partition_by_input};
-pub use keys::{StoreKeys, input_routes, move_obstacle, store_keys, unconvertible_keys};
+pub use keys::{StoreKeys, held_key, input_routes, move_obstacle, store_keys, unconvertible_keys};
 pub use manifest::manifest_of;
 pub use returning::{OutdatedEntries, aggregates_table, outdated_entries};

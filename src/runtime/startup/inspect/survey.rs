@@ -22,7 +22,7 @@ use crate::{
         shared::topology::{external_names, internal_names},
         startup::session::{Bounds, Offsets, Session, count_in, partitions_of, tails},
     },
-    task::{has_checked_keys, order::is_marker, partition_of},
+    task::{has_checked_keys, held_records, order::is_marker, partition_of},
 };
 
 pub(super) const SAMPLE_RECORDS: i64 = 64;
@@ -132,6 +132,7 @@ impl<'a> PlacementSurvey<'a> {
         for (input, route) in &routes {
             if !findings.changed.contains(&route.topic)
                 && (self.has_misplaced_records(session, input, route, with_checked).await?
+                    || (with_checked && self.holds_misplaced_records(session, input, route).await?)
                     || self.confirms_suspect_rows(session, route, &findings).await?)
             {
                 findings.changed.insert(route.topic.clone());
@@ -242,6 +243,43 @@ impl<'a> PlacementSurvey<'a> {
             })
             .await?;
         Ok(is_misplaced)
+    }
+
+    /// Returns whether an async operator holds a misplaced record. Such a record has left the repartition topic
+    /// `input`, but has not reached a store yet.
+    async fn holds_misplaced_records(
+        &self,
+        session: &mut Session<'_>,
+        input: &str,
+        route: &KeyRoute,
+    ) -> AttemptResult<bool> {
+        let held = held_records(&Vec::from_iter(self.committed.values().cloned())) as i64;
+        let (count, mut misplaced) = (self.count(input), BTreeSet::new());
+        for store in self.subtopology.stores.iter().filter(|_| held > 0) {
+            let (Some(key), Some(changelog)) = (changes::held_key(self.topology, &store.spec.name), &store.changelog)
+            else {
+                continue;
+            };
+            let changelog = [changelog.full_name(&session.config.application_id)];
+            let ranges = tails(
+                session.bounds(&changelog, Isolation::ReadCommitted)?,
+                held + SOURCE_SAMPLE_RECORDS,
+            );
+            let read = session.read(&ranges, Isolation::ReadCommitted, |index, record| {
+                let partition = &ranges[index].0;
+                let row = (partition.clone(), record.key.map(Vec::from));
+                let bytes = record
+                    .value
+                    .and_then(|value| partition_key(route, &key.outdated(value)?));
+                match bytes.is_some_and(|bytes| partition_of(&bytes, count) != partition.partition) {
+                    true => misplaced.insert(row),
+                    false => misplaced.remove(&row),
+                };
+                Ok(())
+            });
+            read.await?;
+        }
+        Ok(!misplaced.is_empty())
     }
 
     /// Returns whether a custom store has a misplaced row, in the partition that an input key's original bytes hash to.
