@@ -288,3 +288,32 @@ async fn records_held_by_an_async_operator_reveal_a_new_key_field() {
     let error = start(stalled(|id| Merchant { id, region: None })).await.err().unwrap();
     crate::support::assert_error(&error, ErrorKind::TopologyChanged, "its rows cannot move");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unprocessed_records_behind_an_open_transaction_reveal_a_new_key_field() {
+    const TOPIC: &str = "app-ordered-by-merchant-repartition";
+    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    cluster.create_topics(&["in", "out", TOPIC], 3).unwrap();
+    let mut killed = crate::support::RawWriter::in_transaction(&cluster, TOPIC, minutes(1));
+    (0..3).for_each(|partition| killed.send(partition, None, None, None));
+    killed.flush();
+    cluster.write("in", StringSerde, StringSerde, payments()).unwrap();
+    let shape = Shape {
+        ordered: true,
+        ..Shape::default()
+    };
+    let start =
+        |topology| KafkaStreams::with_config(config().state_dir(dir.path())).start_on(cluster.clone(), topology);
+    let app = start(old(shape)).await.unwrap();
+    crate::support::until("the input is repartitioned", || app.metrics().records_processed >= 20).await;
+    app.close(CloseOptions::default()).await.unwrap();
+    let (started, ()) = tokio::join!(start(new(shape)), async {
+        tokio::time::sleep(millis(500)).await;
+        killed.abort();
+    });
+    crate::support::assert_error(
+        &started.err().unwrap(),
+        ErrorKind::TopologyChanged,
+        "its rows cannot move",
+    );
+}

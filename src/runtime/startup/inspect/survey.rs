@@ -94,7 +94,8 @@ impl<'a> PlacementSurvey<'a> {
     ) -> AttemptResult<Self> {
         let inputs: Vec<String> = internal_names(&subtopology.sources, &session.config.application_id).collect();
         let changelogs = Vec::from_iter(stores.iter().map(|(_, changelog)| changelog.clone()));
-        let mut bounds = session.bounds(&inputs, session.config.isolation())?;
+        // The open transaction of a killed instance can hide the committed records of other instances.
+        let mut bounds = session.bounds(&inputs, Isolation::ReadUncommitted)?;
         bounds.append(&mut session.bounds(&changelogs, Isolation::ReadCommitted)?);
         Ok(Self {
             topology,
@@ -233,16 +234,19 @@ impl<'a> PlacementSurvey<'a> {
             (partition, start..end)
         };
         let ranges: Vec<_> = self.partitions(input).map(unread).collect();
-        let (count, mut is_misplaced) = (self.count(input), false);
-        session
-            .read(&ranges, session.config.isolation(), |index, record| {
+        let count = self.count(input);
+        let finds_one = async |isolation| {
+            let mut is_misplaced = false;
+            let read = session.read(&ranges, isolation, |index, record| {
                 let key = record.key.filter(|_| !is_marker(record.value));
                 let bytes = key.and_then(|key| partition_key(route, key));
                 is_misplaced |= bytes.is_some_and(|bytes| partition_of(&bytes, count) != ranges[index].0.partition);
                 Ok(())
-            })
-            .await?;
-        Ok(is_misplaced)
+            });
+            read.await.map(|()| is_misplaced)
+        };
+        // Wait for open transactions only if their outcome matters.
+        Ok(finds_one(Isolation::ReadUncommitted).await? && finds_one(session.config.isolation()).await?)
     }
 
     /// Returns whether an async operator holds a misplaced record. Such a record has left the repartition topic
