@@ -25,8 +25,6 @@ use crate::{
     task::MovePhase,
 };
 
-const MOVES: &str = "its rows move between partitions";
-
 /// Checks that the tasks can convert their keys along with the other changes.
 pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
     let facts = review.cx.facts;
@@ -52,7 +50,7 @@ pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
             .any(|o| MovePhase::of_offset(&o.metadata) >= Some(MovePhase::Aligned))
         {
             "its settings change before that move is complete".to_owned()
-        } else if is_misplaced && !plan.migrations.contains(&(name.clone(), MOVES)) {
+        } else if is_misplaced && !plan.moved_stores.contains(name) {
             "its new retention has expired those rows before their results were emitted".to_owned()
         } else {
             continue;
@@ -145,7 +143,8 @@ pub(super) fn request_move(cx: Context<'_>, placement: &Placement, corrections: 
             if rows.unrouted.contains(&name) {
                 plan.warnings.push(format!("store {name}: records move to other partitions, but the rows of this store stay, because its keys have another type"));
             } else if store.changelog.is_some() {
-                plan.migrations.push((name, MOVES));
+                plan.migrations.push((name.clone(), "its rows move between partitions"));
+                plan.moved_stores.push(name);
             } else if cx.is_dry_run {
                 plan.warnings.push(format!(
                     "store {name} has no changelog, so an instance with local rows of it rejects the move"

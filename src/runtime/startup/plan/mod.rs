@@ -66,6 +66,7 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<String>,
     /// Each store that its tasks migrate, with the way in which they do.
     migrations: Vec<(String, &'static str)>,
+    moved_stores: Vec<String>,
 }
 
 pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
@@ -81,6 +82,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         changes: Vec::new(),
         warnings: Vec::new(),
         migrations: Vec::new(),
+        moved_stores: Vec::new(),
     };
     let topic_settings = cx
         .facts
