@@ -13,7 +13,7 @@ use std::{
     ptr::{self, NonNull},
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
         mpsc,
     },
     time::Duration,
@@ -119,6 +119,8 @@ struct Shared {
     client_error: Mutex<Option<RawError>>,
     outstanding: OutstandingRequests,
     metadata_responses: AtomicU64,
+    /// Whether the [`ProducerHandle`] has been dropped. A blocked [`OffsetsSender`] may still keep the client alive.
+    is_abandoned: AtomicBool,
     deliveries: UnsafeCell<Deliveries>,
 }
 
@@ -128,8 +130,8 @@ pub(super) struct Handle {
     shared: NonNull<Shared>,
 }
 
-// SAFETY: librdkafka's client handle is thread-safe. In `Shared`, `waker`, `client_error`, `metadata_responses` and
-// `outstanding` are `Sync`, and `deliveries` follows the rule "Callbacks".
+// SAFETY: librdkafka's client handle is thread-safe. In `Shared`, `deliveries` follows the rule "Callbacks", and all
+// other fields are `Sync`.
 unsafe impl Send for Handle {}
 // SAFETY: as above.
 unsafe impl Sync for Handle {}
@@ -152,6 +154,7 @@ impl Handle {
             client_error: Mutex::new(None),
             outstanding: OutstandingRequests::default(),
             metadata_responses: AtomicU64::new(0),
+            is_abandoned: AtomicBool::new(false),
             deliveries: UnsafeCell::new(Deliveries::default()),
         });
         // SAFETY: a box is never null. Only shared references to it are created until it is freed.
@@ -164,6 +167,8 @@ impl Handle {
             sys::rd_kafka_conf_set_error_cb(conf, Some(on_error));
             if kind == Kind::RD_KAFKA_PRODUCER {
                 sys::rd_kafka_conf_set_dr_msg_cb(conf, Some(on_delivery));
+                #[cfg(unix)]
+                sys::rd_kafka_conf_set_connect_cb(conf, Some(on_connect));
             }
             sys::rd_kafka_conf_interceptor_add_on_new(conf, NAME.as_ptr(), Some(on_new), shared.as_ptr().cast());
             sys::rd_kafka_new(kind, conf, error.as_mut_ptr(), error.len())
@@ -296,6 +301,29 @@ extern "C" fn on_error(_: *mut sys::rd_kafka_t, code: c_int, reason: *const c_ch
 extern "C" fn on_wake(_: *mut sys::rd_kafka_t, opaque: *mut c_void) {
     // SAFETY: as in `on_error`; only `Sync` state is touched.
     unsafe { &*opaque.cast::<Shared>() }.waker.wake();
+}
+
+/// Connects a socket, unless the producer was abandoned. Its lost TxnOffsetCommit request may be waiting for this
+/// connection. A broker before Kafka 4.0 would reject that request for its epoch, but would also forget the pending
+/// offsets of the next producer, which has the same producer ID.
+#[cfg(unix)]
+extern "C" fn on_connect(
+    socket: c_int,
+    address: *const libc::sockaddr,
+    length: c_int,
+    _: *const c_char,
+    opaque: *mut c_void,
+) -> c_int {
+    // SAFETY: as in `on_error`; only `Sync` state is touched.
+    if unsafe { &*opaque.cast::<Shared>() }.is_abandoned.load(SeqCst) {
+        return libc::ECONNREFUSED;
+    }
+    // SAFETY: librdkafka passes an open socket, and an address of this length that lives during the call.
+    if unsafe { libc::connect(socket, address, length.cast_unsigned()) } == 0 {
+        return 0;
+    }
+    let error = std::io::Error::last_os_error().raw_os_error();
+    error.filter(|code| *code != libc::EINPROGRESS).unwrap_or(0)
 }
 
 extern "C" fn on_delivery(_: *mut sys::rd_kafka_t, message: *const sys::rd_kafka_message_t, opaque: *mut c_void) {
@@ -708,6 +736,12 @@ impl Drop for Topic {
     }
 }
 
+impl Drop for ProducerHandle {
+    fn drop(&mut self) {
+        self.handle.shared().is_abandoned.store(true, SeqCst);
+    }
+}
+
 impl ProducerHandle {
     pub(super) fn new(settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Self> {
         let handle = Handle::new(Kind::RD_KAFKA_PRODUCER, settings, waker)?;
@@ -926,5 +960,38 @@ impl Drop for GroupMetadata {
     fn drop(&mut self) {
         // SAFETY: owned and destroyed once.
         unsafe { sys::rd_kafka_consumer_group_metadata_destroy(self.0.as_ptr()) }
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::{net::TcpListener, time::Instant};
+
+    use super::*;
+
+    #[test]
+    fn an_abandoned_producer_opens_no_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let settings = [
+            (
+                "bootstrap.servers".to_owned(),
+                listener.local_addr().unwrap().to_string(),
+            ),
+            ("reconnect.backoff.ms".to_owned(), "10".to_owned()),
+            ("reconnect.backoff.max.ms".to_owned(), "10".to_owned()),
+            ("enable.sparse.connections".to_owned(), "false".to_owned()),
+        ];
+        let producer = ProducerHandle::new(&settings, Arc::new(millstream_cluster::NoopWaker)).unwrap();
+        let _blocked_call = producer.offsets_sender();
+        listener.incoming().take(3).for_each(drop);
+        drop(producer);
+        listener.set_nonblocking(true).unwrap();
+        let (start, mut connections) = (Instant::now(), 0);
+        while start.elapsed() < Duration::from_millis(500) {
+            connections += usize::from(listener.accept().is_ok());
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        // One may have begun before the drop.
+        assert!(connections <= 1, "{connections} connections");
     }
 }
