@@ -809,6 +809,14 @@ pub trait Admin: Send {
         isolation: Isolation,
         timeout: Duration,
     ) -> Result<Vec<(i64, i64)>>;
+    /// Returns the log end offset of each partition, which includes records that are not replicated yet. The default
+    /// implementation returns the high watermark.
+    #[doc(hidden)]
+    fn log_end_offsets(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
+        let bounds = self.offsets(partitions, Isolation::ReadUncommitted, timeout)?;
+        Ok(bounds.into_iter().map(|(_, end)| end).collect())
+    }
+
     /// Returns the first offset of each partition with a timestamp at or after `since_ms` (milliseconds since the
     /// epoch), if there is one.
     fn offsets_since(

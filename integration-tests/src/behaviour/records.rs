@@ -60,6 +60,10 @@ pub fn offsets_are_looked_up_by_timestamp(cluster: &dyn Cluster, names: &TestNam
     let found: Result<Vec<_>, _> = found.into_iter().collect();
     let expected = [Some(0), Some(0), Some(1), Some(1), Some(3), None].map(|offset| vec![offset]);
     assert_eq!(found?, expected);
+    assert_eq!(
+        self::admin(cluster)?.log_end_offsets(std::slice::from_ref(&partition), LIMIT)?,
+        [4]
+    );
     Ok(())
 }
 

@@ -51,6 +51,9 @@ const DELETE_RECORDS: (i16, i16) = (1, 2);
 
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
+const CONSUMER: BrokerId = BrokerId(-1);
+/// The replica ID of a client that also sees the offsets beyond the high watermark.
+const DEBUGGING_CONSUMER: BrokerId = BrokerId(-2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) struct WireAdmin {
@@ -246,28 +249,44 @@ pub(crate) fn by_leader(
 }
 
 /// Lists the offset of each partition at a timestamp, or at `EARLIEST` or `LATEST`. The result is in the order of
-/// `partitions`.
+/// `partitions`. Without an `isolation`, it includes records that are not replicated yet.
 async fn list_offsets(
     pool: &mut Pool,
     partitions: &[TopicPartition],
-    isolation: Isolation,
+    isolation: Option<Isolation>,
     at: i64,
 ) -> Result<Vec<i64>> {
     let metadata = pool.metadata(names(partitions)).await?;
     let mut offsets = BTreeMap::new();
     for (leader, topics) in by_leader(&metadata, partitions)? {
         let topics = topics.iter().map(|(name, indexes)| {
+            // A follower also responds to a debugging consumer. The epoch makes a former leader reject the request.
+            let described = metadata
+                .topics
+                .iter()
+                .filter(|topic| isolation.is_none() && topic.name.as_ref().is_some_and(|n| **n == **name));
+            let epochs = BTreeMap::from_iter(
+                described
+                    .flat_map(|topic| &topic.partitions)
+                    .map(|p| (p.partition_index, p.leader_epoch)),
+            );
             let indexes = indexes.iter().map(|&index| {
                 let partition = ListOffsetsPartition::default().with_partition_index(index);
-                partition.with_current_leader_epoch(-1).with_timestamp(at)
+                partition
+                    .with_current_leader_epoch(*epochs.get(&index).unwrap_or(&-1))
+                    .with_timestamp(at)
             });
             ListOffsetsTopic::default()
                 .with_name(topic_name(name))
                 .with_partitions(indexes.collect())
         });
         let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
+            .with_replica_id(if isolation.is_some() {
+                CONSUMER
+            } else {
+                DEBUGGING_CONSUMER
+            })
+            .with_isolation_level(i8::from(isolation == Some(Isolation::ReadCommitted)))
             .with_topics(topics.collect());
         let address = pool.broker(leader)?;
         let response = pool.request(&address, &request, LIST_OFFSETS).await?;
@@ -408,11 +427,17 @@ impl Admin for WireAdmin {
     ) -> Result<Vec<(i64, i64)>> {
         self.run(timeout, partitions.to_vec(), move |pool, partitions| {
             async move {
-                let first = list_offsets(pool, partitions, isolation, EARLIEST).await?;
-                let end = list_offsets(pool, partitions, isolation, LATEST).await?;
+                let first = list_offsets(pool, partitions, Some(isolation), EARLIEST).await?;
+                let end = list_offsets(pool, partitions, Some(isolation), LATEST).await?;
                 Ok(first.into_iter().zip(end).collect())
             }
             .boxed()
+        })
+    }
+
+    fn log_end_offsets(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
+        self.run(timeout, partitions.to_vec(), |pool, partitions| {
+            list_offsets(pool, partitions, None, LATEST).boxed()
         })
     }
 
@@ -427,7 +452,7 @@ impl Admin for WireAdmin {
         let since_ms = since_ms.max(0);
         self.run(timeout, partitions, move |pool, partitions| {
             async move {
-                let found = list_offsets(pool, partitions, Isolation::ReadUncommitted, since_ms).await?;
+                let found = list_offsets(pool, partitions, Some(Isolation::ReadUncommitted), since_ms).await?;
                 Ok(found
                     .into_iter()
                     .map(|offset| (offset >= 0).then_some(offset))
