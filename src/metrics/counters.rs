@@ -17,6 +17,7 @@ pub(crate) struct Metrics {
     pub(crate) commits: AtomicU64,
     pub(crate) aborts: AtomicU64,
     pub(crate) forced_commits: AtomicU64,
+    pub(crate) records_out_of_order: AtomicU64,
     timers_fired: AtomicU64,
     rows_expired: AtomicU64,
     pub(crate) records_restored: AtomicU64,
@@ -51,6 +52,8 @@ pub struct MetricsSnapshot {
     pub aborts: u64,
     /// Early commits forced by the limit on uncommitted bytes.
     pub forced_commits: u64,
+    /// Records that were written more than `max_delay` late, and were therefore processed out of order.
+    pub records_out_of_order: u64,
     /// Timers that have fired.
     pub timers_fired: u64,
     /// Rows that a TTL has deleted.
@@ -99,6 +102,7 @@ impl Metrics {
             commits: self.commits.load(Relaxed),
             aborts: self.aborts.load(Relaxed),
             forced_commits: self.forced_commits.load(Relaxed),
+            records_out_of_order: self.records_out_of_order.load(Relaxed),
             timers_fired: self.timers_fired.load(Relaxed),
             rows_expired: self.rows_expired.load(Relaxed),
             records_restored: self.records_restored.load(Relaxed),

@@ -275,11 +275,7 @@ impl StreamsBuilder {
     #[track_caller]
     pub fn event_time(&self, event_time: EventTime) {
         let mut inner = self.inner.borrow_mut();
-        inner.event_time = if inner.event_time.exact {
-            event_time.for_exact()
-        } else {
-            event_time
-        };
+        inner.event_time.set(event_time);
         inner.event_time_site = CallSite::caller();
     }
 
@@ -318,7 +314,8 @@ impl StreamsBuilder {
     /// ```
     pub fn exact_with_config(config: TopologyConfig) -> Self {
         let builder = Self::with_config(config);
-        builder.event_time(EventTime::default().for_exact());
+        builder.inner.borrow_mut().event_time.exact = true;
+        builder.event_time(EventTime::ordered());
         builder
     }
 

@@ -69,7 +69,11 @@ impl<K, V> Consumed<K, V> {
     /// Checks the options that concern event time.
     #[track_caller]
     pub(crate) fn check_timestamps(&self, name: &Arc<str>, builder: &mut Builder) {
-        if matches!(self.extractor, super::TimestampExtractor::WallClock) {
+        use super::TimestampExtractor::{Custom, WallClock};
+        // Other topologies compare their settings with the default.
+        builder.event_time.has_extractors |=
+            builder.event_time.exact && !self.is_global && matches!(self.extractor, Custom(_) | WallClock);
+        if matches!(self.extractor, WallClock) {
             let text =
                 "its timestamps come from the wall clock, so results differ on a backlog; remove `.timestamps(..)`";
             builder

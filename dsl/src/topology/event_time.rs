@@ -13,6 +13,8 @@ pub struct EventTime {
     close_when_idle: Option<Duration>,
     /// Whether the builder came from `StreamsBuilder::exact`.
     pub(crate) exact: bool,
+    /// Whether a source takes event time from elsewhere than the Kafka timestamp.
+    pub(crate) has_extractors: bool,
 }
 
 impl EventTime {
@@ -35,7 +37,10 @@ impl EventTime {
 
     /// Sets how late producers may write. With 1 s, a record may be written up to 1 s after a record with a later
     /// timestamp was written to another source partition. While a partition is idle, the records of other partitions
-    /// therefore wait this long. Requires [`ordered`](Self::ordered). Default: 1 s.
+    /// therefore wait this long. Requires [`ordered`](Self::ordered).
+    ///
+    /// Default: 1 s. In an exact topology it is 20 ms if the brokers set all event times: every source topic has
+    /// `message.timestamp.type=LogAppendTime`, and no source has an `event_time`.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.max_delay = Some(delay);
         self
@@ -47,13 +52,20 @@ impl EventTime {
         self
     }
 
-    /// Returns these settings for a topology of `StreamsBuilder::exact`, which is always ordered.
-    pub(crate) fn for_exact(self) -> Self {
-        Self {
-            ordered: true,
-            exact: true,
-            ..self
-        }
+    /// Takes the user's settings, and keeps what the builder has recorded. An exact topology is always ordered.
+    pub(crate) fn set(&mut self, settings: Self) {
+        *self = Self {
+            ordered: settings.ordered || self.exact,
+            exact: self.exact,
+            has_extractors: self.has_extractors,
+            ..settings
+        };
+    }
+
+    /// Returns whether `max_delay` depends on the timestamp type of the source topics.
+    #[doc(hidden)]
+    pub fn may_use_broker_time(&self) -> bool {
+        self.exact && self.slack.is_zero() && self.max_delay.is_none() && !self.has_extractors
     }
 
     /// Returns whether the topology was built with `StreamsBuilder::exact`.

@@ -30,6 +30,12 @@ pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport)
             "Commits made early because of too many uncommitted bytes.",
             |c| integer(c.forced_commits),
         ),
+        counter(
+            "out_of_order",
+            "records",
+            "Records that were written more than max_delay late.",
+            |c| integer(c.records_out_of_order),
+        ),
         counter("fired_timers", "", "Timers that have fired.", |c| {
             integer(c.timers_fired)
         }),

@@ -180,6 +180,7 @@ impl StreamThread {
         {
             self.committer.commit_by(deadline);
         }
+        self.committer.count_awaited_markers(&mut work);
         self.report(now);
         // `until_caught_up` asks many times a second. On a backlog, those commits would delay what it is waiting for.
         if work.records == 0 || self.executor.is_paused(now) {

@@ -1,5 +1,6 @@
 //! Topologies of `StreamsBuilder::exact()`.
 
+mod broker_time;
 mod custom_windows;
 mod implied;
 mod placement;

@@ -66,6 +66,8 @@ pub(in crate::task) struct Merge {
     pub(super) logged_record_count: u64,
     idle_time: Milestone,
     pub(super) max_fetched_ms: i64,
+    /// The highest time of a source record that a marker has revealed, or -1.
+    pub(super) announced_ms: i64,
     /// The number of records without a stamp since this counter was last reset.
     pub(super) unstamped_records: u64,
 }
@@ -91,6 +93,7 @@ impl Merge {
             logged_record_count: 0,
             idle_time: Milestone::default(),
             max_fetched_ms: -1,
+            announced_ms: -1,
             unstamped_records: 0,
         };
         // Restore `highest_stamp` for the writer of the last released record. The record that set it may be below
@@ -187,6 +190,10 @@ impl Merge {
             Content::Value(value) => record.value = value,
             Content::Marker(time) => {
                 writer.idle_time = writer.idle_time.max(Some(time));
+                // Such a promise has the time of a source record. It reaches other instances before the offsets do.
+                if stamped.stamp.topic().is_some() && stamped.stamp != Stamp::MAX {
+                    self.announced_ms = self.announced_ms.max(stamped.stamp.time());
+                }
                 return Ok(());
             }
         }

@@ -30,6 +30,7 @@ pub(super) use checkpoint::Checkpoint;
 pub use checkpoint::{has_checkpoint, processed_below, time_seen};
 pub use history::HistoryPhase;
 pub(super) use input::InputOrder;
+pub use promises::OrderProgress;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use stamp::{is_marker, unstamped};
 pub use stamper::Stamper;

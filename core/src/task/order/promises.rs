@@ -6,11 +6,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{BlockedTask, Horizon, InputOrder, Stamp, source::Scan, stamp::Content};
+use super::{BlockedTask, Horizon, InputOrder, Stamp, TaskOrder, source::Scan, stamp::Content, stamper::SinkWriter};
 use crate::{
     clock::{Now, before},
     cluster::{Consumer, TaskId},
-    dsl::engine::{SinkIndex, mutants::is_injected},
+    dsl::engine::{SinkIndex, TaskGraph, mutants::is_injected},
     error::Result,
     log_throttle,
     task::{Task, failure::failure, input::Input, task_name},
@@ -24,6 +24,30 @@ const IMPLAUSIBLE_WARNING: &str = "timestamps are more than a day ahead of the c
     in milliseconds, or reject them with Consumed::max_ahead";
 const UNSTAMPED_WARNING: &str =
     "another producer wrote to an ordered repartition topic; its records are processed in arrival order";
+
+/// What a task reports to its thread after a round.
+#[derive(Debug, Default)]
+pub struct OrderProgress {
+    /// The highest time seen, if it has risen. The next commit publishes it.
+    pub newly_seen_ms: Option<i64>,
+    /// The highest time that upstream tasks are known to have seen.
+    pub announced_ms: Option<i64>,
+    /// The number of records that were written more than `max_delay` late.
+    pub late_records: u64,
+    /// Whether a downstream record may be waiting for a marker that could be sent now.
+    pub has_awaited_promise: bool,
+}
+
+impl TaskOrder {
+    fn promise_of(&self, writer: &SinkWriter, graph: &TaskGraph) -> Stamp {
+        let lanes = self.lanes.iter().filter(|lane| writer.lanes.contains(&lane.number));
+        let promise = lanes.map(|lane| lane.promise).min().unwrap_or_default();
+        graph
+            .calls()
+            .held_stamp()
+            .map_or(promise, |(held, _)| promise.min(held))
+    }
+}
 
 impl Task {
     /// Updates the promises of the lanes, and returns whether that released a record. `buffer` is the size of a full
@@ -126,6 +150,31 @@ impl Task {
         Some(order.published_ms)
     }
 
+    /// Returns what has changed since the last call. `seen_ms` is the highest time that the instance has seen.
+    pub fn take_order_progress(&mut self, seen_ms: i64) -> OrderProgress {
+        let mut progress = OrderProgress {
+            newly_seen_ms: self.newly_seen(),
+            ..OrderProgress::default()
+        };
+        let Some(order) = &self.order else { return progress };
+        for input in &mut self.inputs {
+            match &mut input.order {
+                InputOrder::Unordered => {}
+                InputOrder::Source(source) => {
+                    progress.late_records += std::mem::take(&mut source.unreported_late_records)
+                }
+                InputOrder::Merge(merge) => progress.announced_ms = progress.announced_ms.max(Some(merge.announced_ms)),
+            }
+        }
+        let is_awaited = |writer: &SinkWriter| {
+            let (last, _) = writer.promised.get();
+            last.time() <= seen_ms && order.promise_of(writer, &self.graph) > last
+        };
+        progress.has_awaited_promise =
+            !self.graph.is_emitting() && order.collector.stamper.sinks.iter().flatten().any(is_awaited);
+        progress
+    }
+
     /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
     pub fn send_markers(&mut self) -> Result<bool> {
         // If an operator was interrupted while emitting results, the remaining results still get the stamp of the last
@@ -134,15 +183,13 @@ impl Task {
             return Ok(false);
         };
         let (stamper, mut sent) = (&order.collector.stamper, false);
-        let held = self.graph.calls().held_stamp().map_or(Stamp::MAX, |(stamp, _)| stamp);
         let held_time = self.graph.calls().held_time(usize::MAX);
         for (sink, writers) in stamper.sinks.iter().enumerate() {
             for writer in writers {
                 let lanes = order.lanes.iter().filter(|lane| writer.lanes.contains(&lane.number));
-                let promise = lanes.clone().map(|lane| lane.promise).min().unwrap_or_default();
                 let time = lanes.map(|lane| lane.idle_time).min().unwrap_or(-1);
                 let time = time.min(self.graph.clocks().emitted_until(SinkIndex(sink as u32)));
-                let (promise, time) = (promise.min(held), time.min(held_time));
+                let (promise, time) = (order.promise_of(writer, &self.graph), time.min(held_time));
                 let last = writer.promised.get();
                 if promise > last.0 || time > last.1 {
                     // A dirty task commits an offset. Without an offset, the transaction could not be fenced.

@@ -27,6 +27,8 @@ pub(in crate::task) struct Source {
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late_records: (u64, i64),
     pub(super) delay_ms: i64,
+    /// The late records that are not in the metrics yet.
+    pub(super) unreported_late_records: u64,
     /// Like `late_records`, for timestamps that are too far ahead.
     pub(super) implausible_records: (u64, i64),
 }
@@ -93,10 +95,13 @@ impl Source {
 
     #[inline]
     pub(super) fn processed(&mut self, stamp: Stamp, (timestamp, offset): (i64, i64), slack_ms: i64) {
-        self.time = stamp.time();
+        // The promise also covers the time that it names, so a record that is the first with that time is late too.
+        let is_new_time = std::mem::replace(&mut self.time, stamp.time()) < self.time;
         if timestamp > self.time {
             self.implausible_records = (self.implausible_records.0 + 1, offset);
-        } else if timestamp >= 0 && self.time.saturating_add(slack_ms) < self.complete.reached {
+        } else if timestamp >= 0 && self.time.saturating_add(slack_ms) - i64::from(is_new_time) < self.complete.reached
+        {
+            self.unreported_late_records += 1;
             let previous_delay_ms = if self.late_records.0 == 0 { 0 } else { self.delay_ms };
             self.delay_ms = previous_delay_ms.max(self.complete.reached - self.time);
             self.late_records = (self.late_records.0 + 1, offset);

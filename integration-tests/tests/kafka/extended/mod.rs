@@ -1,6 +1,7 @@
 //! Tests that take minutes, or need old brokers or other servers.
 mod beside_kafka_streams;
 mod broker_limits;
+mod broker_time;
 mod chaos_smoke;
 mod cluster_events;
 mod kerberos;

@@ -190,7 +190,7 @@ impl StateUpdater {
             waker: waker.clone(),
             tickets: Arc::default(),
             processed: Arc::new(PurgeableOffsets::new(&b.topology, id)),
-            horizon: Arc::default(),
+            horizon: Arc::new(SharedHorizon::new(waker.clone())),
         };
         let parts = UpdaterParts {
             horizon: HorizonTracker::new(b, client_id, handle.horizon.clone(), waker.clone())?,

@@ -26,8 +26,8 @@ const READ_BACK_TIMEOUT: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct IdleCommit {
-    /// Whether a record or an async result was processed since the last commit began. Other work, such as a punctuation
-    /// or an ordering marker, does not trigger an idle commit.
+    /// Whether a record or an async result was processed since the last commit began, or a marker is awaited. Other
+    /// work, such as a punctuation, does not trigger an idle commit.
     pub(super) has_results: bool,
     began_at: Duration,
     last_duration: Duration,
@@ -63,6 +63,13 @@ impl Committer {
             };
             let inputs = tasks.running().flat_map(|task| task.partitions());
             self.idle_commit.unfetched_offsets = inputs.filter_map(last_written_offset).collect();
+        }
+    }
+
+    /// Lets the next round commit the markers that downstream records are waiting for.
+    pub(in crate::runtime::stream) fn count_awaited_markers(&mut self, work: &mut RoundOutcome) {
+        if work.has_awaited_markers && self.cx.config.commit_when_idle {
+            work.made_progress |= !std::mem::replace(&mut self.idle_commit.has_results, true);
         }
     }
 

@@ -53,6 +53,7 @@ pub(super) struct TaskExecutor {
 
 impl TaskExecutor {
     pub(super) fn new(ThreadHandles { output, cx, .. }: ThreadHandles, interleaving: Interleaving) -> Self {
+        cx.updater.horizon.add_thread(cx.index, cx.waker.clone());
         Self {
             output,
             interrupted_task: None,

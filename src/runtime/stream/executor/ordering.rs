@@ -9,6 +9,7 @@ use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
     error::Result,
+    metrics::counters::add,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
 };
 
@@ -50,10 +51,14 @@ impl TaskExecutor {
             };
             task.end_scans(consumer)?;
             work.made_progress |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
-            if let Some(seen) = task.newly_seen() {
+            let progress = task.take_order_progress(shared.max_seen_ms());
+            let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
+            if let Some(seen) = progress.newly_seen_ms.max(announced_ms) {
                 shared.observe_time(seen);
-                publishes = true;
             }
+            publishes |= progress.newly_seen_ms.is_some();
+            add(&self.cx.metrics.records_out_of_order, progress.late_records);
+            work.has_awaited_markers |= progress.has_awaited_promise && horizon.has_short_delay;
             if markers_are_due && task.send_markers()? {
                 self.markers_sent_at = now.elapsed;
                 publishes |= config.exactly_once();

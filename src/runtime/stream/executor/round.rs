@@ -111,6 +111,8 @@ pub(in crate::runtime::stream) struct RoundOutcome {
     pub(in crate::runtime::stream) records: u64,
     /// Whether async operators made progress.
     pub(in crate::runtime::stream) has_async_progress: bool,
+    /// Whether downstream records wait for markers of these tasks, and `max_delay` is short.
+    pub(in crate::runtime::stream) has_awaited_markers: bool,
     /// When a task must run again even if no record arrives.
     pub(in crate::runtime::stream) wake_at: Option<Duration>,
 }

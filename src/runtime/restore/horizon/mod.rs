@@ -8,14 +8,18 @@
 //! A source connector can lag by more than `max_delay`, because of a backlog or an outage. Its topic therefore has its
 //! own horizon, which never exceeds the watermark that the connector has committed.
 
+mod max_delay;
+mod shared;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicI64, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
+
+use max_delay::MaxDelay;
+use shared::Horizons;
+pub(crate) use shared::SharedHorizon;
 
 use crate::{
     clock::{Now, before},
@@ -29,64 +33,17 @@ use crate::{
         Next,
         shared::{blueprint::Blueprint, connectors::Connectors, state_machine::StateMachine},
     },
-    task::{
-        Task,
-        order::{HistoryPhase, Horizon, time_seen},
-    },
+    task::order::{HistoryPhase, Horizon, time_seen},
 };
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// The shortest time between two horizons. Each costs a request to every broker and a marker from every idle task.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The current horizons. Each source partition is covered by exactly one of them.
-#[derive(Default)]
-pub(in crate::runtime) struct Horizons {
-    common: Horizon,
-    /// One horizon for each topic that a source connector writes.
-    by_connector_topic: Vec<Horizon>,
-}
-
-impl Horizons {
-    /// See [`Task::follow`].
-    pub(in crate::runtime) fn apply(&self, task: &mut Task, buffer: usize, now: Now) -> Result<bool> {
-        let mut is_ready = false;
-        for horizon in &self.by_connector_topic {
-            if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
-                is_ready |= task.follow(horizon, buffer, now)?;
-            }
-        }
-        Ok(task.follow(&self.common, buffer, now)? || is_ready)
-    }
-}
-
-/// The state that the stream threads share with `HorizonTracker`. They report event times and read the horizons.
-pub(crate) struct SharedHorizon {
-    max_seen_ms: AtomicI64,
-    current: Mutex<Arc<Horizons>>,
-}
-
-impl Default for SharedHorizon {
-    fn default() -> Self {
-        Self {
-            max_seen_ms: AtomicI64::new(-1),
-            current: Mutex::default(),
-        }
-    }
-}
-
-impl SharedHorizon {
-    pub(in crate::runtime) fn observe_time(&self, time: i64) {
-        self.max_seen_ms.fetch_max(time, Relaxed);
-    }
-
-    pub(in crate::runtime) fn get(&self) -> Arc<Horizons> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-}
 
 /// Keeps the horizons up to date. It runs on the state updater's thread, which may wait for brokers.
 pub(crate) struct HorizonTracker {
@@ -104,11 +61,17 @@ pub(crate) struct HorizonTracker {
     unordered_bounds: Option<Vec<(TopicPartition, (i64, i64))>>,
     /// When to fetch the committed offsets next. `None` while that request is in flight.
     probe_at: Option<Duration>,
+    max_delay: MaxDelay,
     step_at: Duration,
+    /// With a short delay, a new time causes a step from then on.
+    listen_at: Duration,
     refresh_at: Duration,
+    retry_at: Duration,
     max_seen_ms: i64,
     /// When `max_seen_ms` last increased. `None` unless the input was *live* then, that is, close to the wall clock.
     live_at: Option<Duration>,
+    /// A future horizon time whose delay begins at the next step. It may be newer than the clock reading of this step.
+    unscheduled_time: Option<i64>,
     /// Future horizon times, and when each takes effect.
     upcoming_times: VecDeque<(i64, Duration)>,
     time: i64,
@@ -146,31 +109,74 @@ impl HorizonTracker {
             partitions: Vec::new(),
             unordered_bounds: None,
             probe_at: Some(Duration::ZERO),
+            max_delay: MaxDelay::new(&b.topology),
             step_at: Duration::ZERO,
+            listen_at: Duration::ZERO,
             refresh_at: Duration::ZERO,
+            retry_at: Duration::ZERO,
             max_seen_ms: -1,
             live_at: None,
+            unscheduled_time: None,
             upcoming_times: VecDeque::new(),
             time: -1,
         }))
     }
 
     pub(in crate::runtime) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Next {
-        if now.elapsed < self.step_at {
+        self.schedule(now);
+        let is_regular = now.elapsed >= self.step_at;
+        if is_regular {
+            self.step_at = now.elapsed + INTERVAL;
+            if self.unordered_bounds.is_none() {
+                self.unordered_bounds = Some(self.fetch_unordered_bounds(admin).inspect_err(warn).unwrap_or_default());
+            }
+            self.probe(now.elapsed);
+        }
+        let listens = self.max_delay.is_short() && now.elapsed >= self.listen_at;
+        if (listens && self.shared.poll_time_after(self.max_seen_ms)) || is_regular {
+            self.choose_next_time(admin, now);
+        }
+        if !self.max_delay.is_short() {
+            self.schedule(now);
+            if is_regular {
+                self.advance(admin, now);
+            }
             return Next::WaitUntil(self.step_at);
         }
-        self.step_at = now.elapsed + INTERVAL;
-        if self.unordered_bounds.is_none() {
-            self.unordered_bounds = Some(self.fetch_unordered_bounds(admin).inspect_err(warn).unwrap_or_default());
+        self.advance(admin, now);
+        if self.unscheduled_time.is_some() {
+            return Next::Again;
         }
-        self.probe(now.elapsed);
-        let target = self.target(now);
-        if target > self.upcoming_times.back().map_or(self.time, |(time, _)| *time) {
-            self.upcoming_times.push_back((
-                target,
-                now.elapsed.saturating_add(self.topology.event_time().producer_delay()),
-            ));
+        let due_times = self
+            .upcoming_times
+            .front()
+            .map(|(_, at)| *at)
+            .into_iter()
+            .chain([self.listen_at]);
+        Next::WaitUntil(
+            due_times
+                .filter(|at| *at > now.elapsed)
+                .fold(self.step_at, Duration::min),
+        )
+    }
+
+    fn choose_next_time(&mut self, admin: &mut dyn Admin, now: Now) {
+        if self.shared.max_seen_ms() > self.max_seen_ms {
+            self.max_delay.check_topics(admin, now.elapsed);
+            self.listen_at = now.elapsed + (self.max_delay.get() / 2).clamp(MIN_INTERVAL, INTERVAL);
         }
+        let last = self.upcoming_times.back().map_or(self.time, |(time, _)| *time);
+        self.unscheduled_time = Some(self.target(now)).filter(|target| *target > last);
+    }
+
+    fn schedule(&mut self, now: Now) {
+        let at = now.elapsed.saturating_add(self.max_delay.get());
+        self.upcoming_times
+            .extend(self.unscheduled_time.take().map(|time| (time, at)));
+    }
+
+    /// Publishes new horizons if a time has taken effect, or a refresh is due.
+    fn advance(&mut self, admin: &mut dyn Admin, now: Now) {
         while let Some(&(time, _)) = self.upcoming_times.front().filter(|(_, at)| *at <= now.elapsed) {
             self.upcoming_times.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
@@ -179,20 +185,21 @@ impl HorizonTracker {
         if by_connector_topic != self.by_connector_topic {
             (self.by_connector_topic, self.refresh_at) = (by_connector_topic, now.elapsed);
         }
-        if now.elapsed >= self.refresh_at {
-            match self.look_up(admin) {
-                Ok(Some(horizon)) => {
-                    *self.shared.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizon);
-                    self.refresh_at = now.elapsed + REFRESH_INTERVAL;
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    warn(&error);
-                    self.step_at = now.elapsed + BACKOFF;
-                }
+        if now.elapsed < self.refresh_at.max(self.retry_at) {
+            return;
+        }
+        match self.look_up(admin) {
+            Ok(Some(horizons)) => {
+                self.shared.publish(horizons);
+                self.refresh_at = now.elapsed + REFRESH_INTERVAL;
+            }
+            Ok(None) => self.retry_at = self.step_at,
+            Err(error) => {
+                warn(&error);
+                self.step_at = now.elapsed + BACKOFF;
+                self.retry_at = self.step_at;
             }
         }
-        Next::WaitUntil(self.step_at)
     }
 
     /// Fetches the group's committed offsets. Their metadata has the highest event time that each task has seen.
@@ -265,8 +272,8 @@ impl HorizonTracker {
     /// Returns the event time up to which all input will be complete after `max_delay` has passed.
     fn target(&mut self, now: Now) -> i64 {
         let settings = self.topology.event_time();
-        let (slack, delay) = (settings.ordering_slack().unwrap_or_default(), settings.producer_delay());
-        let max_seen_ms = self.shared.max_seen_ms.load(Relaxed);
+        let (slack, delay) = (settings.ordering_slack().unwrap_or_default(), self.max_delay.get());
+        let max_seen_ms = self.shared.max_seen_ms();
         if max_seen_ms > std::mem::replace(&mut self.max_seen_ms, max_seen_ms) {
             let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(max_seen_ms)) <= slack;
             self.live_at = is_live.then_some(now.elapsed);
@@ -318,11 +325,13 @@ impl HorizonTracker {
             }
         }
         // Records of open transactions count: they may still be committed.
-        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
-        horizon.ends = sources
-            .into_iter()
-            .zip(bounds.into_iter().map(|(_, end)| end))
-            .collect();
+        let ends = if self.max_delay.is_short() {
+            admin.log_end_offsets(&sources, REQUEST_TIMEOUT)?
+        } else {
+            let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
+            bounds.into_iter().map(|(_, end)| end).collect()
+        };
+        horizon.ends = sources.into_iter().zip(ends).collect();
         let split_off = |(topic, time): (&String, &i64)| Horizon {
             time: *time,
             ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
@@ -331,6 +340,7 @@ impl HorizonTracker {
         let by_connector_topic = self.by_connector_topic.iter().map(split_off).collect();
         Ok(Some(Horizons {
             common: horizon,
+            has_short_delay: self.max_delay.is_short(),
             by_connector_topic,
         }))
     }

@@ -1,0 +1,97 @@
+//! Passes event times from the stream threads to the `HorizonTracker`, and horizons back.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
+    },
+};
+
+use crate::{
+    clock::Now,
+    cluster::Waker,
+    error::Result,
+    task::{Task, order::Horizon},
+};
+
+/// The current horizons. Each source partition is covered by exactly one of them.
+#[derive(Default)]
+pub(in crate::runtime) struct Horizons {
+    pub(super) common: Horizon,
+    /// One horizon for each topic that a source connector writes.
+    pub(super) by_connector_topic: Vec<Horizon>,
+    /// See [`MaxDelay::is_short`](super::max_delay::MaxDelay::is_short).
+    pub(in crate::runtime) has_short_delay: bool,
+}
+
+impl Horizons {
+    /// See [`Task::follow`].
+    pub(in crate::runtime) fn apply(&self, task: &mut Task, buffer: usize, now: Now) -> Result<bool> {
+        let mut is_ready = false;
+        for horizon in &self.by_connector_topic {
+            if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
+                is_ready |= task.follow(horizon, buffer, now)?;
+            }
+        }
+        Ok(task.follow(&self.common, buffer, now)? || is_ready)
+    }
+}
+
+pub(crate) struct SharedHorizon {
+    max_seen_ms: AtomicI64,
+    current: Mutex<Arc<Horizons>>,
+    tracker: Arc<dyn Waker>,
+    /// Whether the next new time wakes the tracker.
+    is_awaited: AtomicBool,
+    /// The stream threads, by index.
+    threads: Mutex<BTreeMap<usize, Arc<dyn Waker>>>,
+}
+
+impl SharedHorizon {
+    pub(in crate::runtime) fn new(tracker: Arc<dyn Waker>) -> Self {
+        Self {
+            max_seen_ms: AtomicI64::new(-1),
+            current: Mutex::default(),
+            tracker,
+            is_awaited: AtomicBool::new(false),
+            threads: Mutex::default(),
+        }
+    }
+
+    pub(in crate::runtime) fn add_thread(&self, index: usize, waker: Arc<dyn Waker>) {
+        self.threads
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(index, waker);
+    }
+
+    pub(in crate::runtime) fn observe_time(&self, time: i64) {
+        if self.max_seen_ms.fetch_max(time, SeqCst) < time && self.is_awaited.swap(false, SeqCst) {
+            self.tracker.wake();
+        }
+    }
+
+    pub(in crate::runtime) fn max_seen_ms(&self) -> i64 {
+        self.max_seen_ms.load(SeqCst)
+    }
+
+    /// Returns whether a time after `known_ms` has been seen. If not, such a time will wake the tracker.
+    pub(super) fn poll_time_after(&self, known_ms: i64) -> bool {
+        self.is_awaited.store(true, SeqCst);
+        self.max_seen_ms() > known_ms
+    }
+
+    pub(in crate::runtime) fn get(&self) -> Arc<Horizons> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn publish(&self, horizons: Horizons) {
+        let wakes = horizons.has_short_delay;
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizons);
+        if wakes {
+            let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+            threads.values().for_each(|thread| thread.wake());
+        }
+    }
+}
