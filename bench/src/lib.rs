@@ -1,9 +1,16 @@
 //! Code shared by the benchmark programs.
+pub mod bids;
+pub mod digest;
+pub mod input;
 pub mod usage;
 
 use std::time::Duration;
 
 pub use millstream::prelude::BoxError;
+
+/// JVM options for measuring latency. With its initial heap, a broker pauses for 30 ms or more every second, which alone
+/// would decide the 99th percentile.
+pub const BROKER_HEAP: [&str; 4] = ["-Xms2g", "-Xmx2g", "-Xmn1536m", "-XX:+AlwaysPreTouch"];
 
 /// Returns the median of one or more values.
 pub fn median(values: impl Iterator<Item = f64>) -> f64 {

@@ -2,10 +2,8 @@
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod bare;
 mod broker;
-mod digest;
 mod engine;
 mod harness;
-mod input;
 mod instance;
 mod latency;
 mod measurement;
@@ -17,7 +15,7 @@ mod topologies;
 mod workloads;
 
 use clap::Parser;
-use millstream_bench::BoxError;
+use millstream_bench::{BoxError, digest, input};
 
 use broker::Broker;
 use harness::Harness;

@@ -12,7 +12,11 @@ use millstream::{
     prelude::*,
 };
 
-use crate::{broker::TIMEOUT, engine::Job, input::random};
+use crate::{
+    broker::TIMEOUT,
+    engine::Job,
+    input::{random, schedule},
+};
 
 const CARDS: u64 = 1_000;
 /// How long requests are still sent after the measured period has ended.
@@ -30,17 +34,6 @@ impl Model {
             sums[card as usize]
         })
     }
-}
-
-/// Returns each request's number and send time. The intervals are random (a Poisson process), because constant
-/// intervals could synchronise with the commits.
-fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)> {
-    let times = (0..).scan(Duration::ZERO, move |at, n: u64| {
-        let uniform = (random(!n) >> 11) as f64 / 2_f64.powi(53);
-        *at += Duration::from_secs_f64(-(1.0 - uniform).ln() / f64::from(rate));
-        Some((n, *at))
-    });
-    times.take_while(move |(_, at)| *at < length)
 }
 
 pub(super) struct Load {

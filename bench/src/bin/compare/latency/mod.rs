@@ -10,7 +10,7 @@ use std::{
 use clap::Parser;
 use millstream::prelude::*;
 use millstream_bench::{
-    median, percentiles,
+    BROKER_HEAP, median, percentiles,
     usage::{Usage, resident_mib},
 };
 use millstream_test_broker::ServerConfig;
@@ -109,11 +109,9 @@ pub(crate) fn run() -> Result<(), BoxError> {
 }
 
 fn tune_broker(config: ServerConfig, brokers: u16, options: &Options) -> ServerConfig {
-    // With its initial heap, a broker pauses for 30 ms or more every second, which alone would decide the 99th percentile.
-    let heap = ["-Xms2g", "-Xmx2g", "-Xmn1536m", "-XX:+AlwaysPreTouch"];
     // The optimising compilers of several brokers would occupy a small machine for the whole run.
     let compiler = (brokers > 1).then_some("-XX:TieredStopAtLevel=1");
-    let flags = heap.into_iter().chain(compiler);
+    let flags = BROKER_HEAP.into_iter().chain(compiler);
     let config = flags.fold(config, |config, flag| config.jvm_option(flag.to_owned()));
     let properties = options.broker_property.iter();
     properties.fold(config, |config, (name, value)| config.property(name, value))

@@ -3,39 +3,6 @@ use nexmark::event::{Auction, Bid, Person};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Price {
-    auction: usize,
-    bidder: usize,
-    price: usize,
-    date_time: u64,
-    extra: String,
-}
-
-impl Price {
-    pub(super) fn of(bid: &Bid) -> Self {
-        Self {
-            auction: bid.auction,
-            bidder: bid.bidder,
-            price: bid.price,
-            date_time: bid.date_time,
-            extra: bid.extra.clone(),
-        }
-    }
-
-    pub(super) fn in_euros(bid: &Bid) -> Self {
-        Self {
-            price: bid.price * 908 / 1000,
-            ..Self::of(bid)
-        }
-    }
-
-    pub(super) fn higher(self, other: &Self) -> Self {
-        let rank = |bid: &Self| (bid.price, bid.date_time, bid.auction, bid.bidder);
-        if rank(other) > rank(&self) { other.clone() } else { self }
-    }
-}
-
-#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Contact {
     auction: i64,
     name: String,
@@ -102,31 +69,6 @@ impl ExpandedBid {
         Self {
             bid: bid.clone(),
             auction: auction.clone(),
-        }
-    }
-}
-
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Statistics {
-    count: u64,
-    sum: usize,
-    min: usize,
-    max: usize,
-    latest: u64,
-}
-
-impl Statistics {
-    pub(super) fn with(self, bid: &Bid) -> Self {
-        Self {
-            count: self.count + 1,
-            sum: self.sum + bid.price,
-            min: if self.count == 0 {
-                bid.price
-            } else {
-                self.min.min(bid.price)
-            },
-            max: self.max.max(bid.price),
-            latest: self.latest.max(bid.date_time),
         }
     }
 }

@@ -2,11 +2,12 @@
 use std::time::Duration;
 
 use millstream::prelude::*;
+use millstream_bench::bids::{Price, Statistics};
 use nexmark::event::{Auction, Bid, Person};
 
 use super::{
     App,
-    model::{Contact, ExpandedBid, HotItem, Price, Seller, Statistics, Visit},
+    model::{Contact, ExpandedBid, HotItem, Seller, Visit},
 };
 
 /// Exceeds the time span of any input. With a shorter grace period, Kafka Streams drops records after a repartition.

@@ -9,21 +9,25 @@ use millstream::{
     prelude::*,
 };
 
+/// Which records of a topic are its results.
 #[derive(Clone, Copy)]
-pub(crate) enum Output {
+pub enum Output {
     /// Every record counts.
     Stream,
     /// The last value of each key counts, unless it is a tombstone.
     Table,
 }
 
+/// A summary of the results in a topic.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Digest {
-    pub(crate) results: u64,
-    pub(crate) checksum: u64,
+pub struct Digest {
+    /// The number of results.
+    pub results: u64,
+    /// A checksum of their keys and values.
+    pub checksum: u64,
     /// A checksum that also covers record timestamps. `PartialEq` ignores it, because Flink and the Java workarounds
     /// for Millstream-only operators assign different timestamps.
-    pub(crate) timed_checksum: u64,
+    pub timed_checksum: u64,
 }
 
 impl PartialEq for Digest {
@@ -33,7 +37,8 @@ impl PartialEq for Digest {
 }
 
 impl Digest {
-    pub(crate) fn read(cluster: &impl Cluster, topic: &str, output: Output) -> Result<Self, BoxError> {
+    /// Reads the committed records of a topic.
+    pub fn read(cluster: &impl Cluster, topic: &str, output: Output) -> Result<Self, BoxError> {
         let (mut digest, mut rows) = (Self::default(), HashMap::new());
         let mut reader = cluster.reader::<Option<Vec<u8>>, Option<Vec<u8>>>(
             topic,

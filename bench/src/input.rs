@@ -2,9 +2,9 @@
 use std::{
     collections::HashSet,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    time::Duration,
 };
 
-use millstream_bench::BoxError;
 use nexmark::{
     EventGenerator,
     config::NexmarkConfig,
@@ -12,13 +12,18 @@ use nexmark::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The approximate size of a Nexmark person as JSON.
-pub(crate) const PROFILE_BYTES: u64 = 312;
-const MINUTE: u64 = 60_000;
-pub(crate) const HOUR: u64 = 60 * MINUTE;
+use crate::BoxError;
 
+/// The approximate size of a Nexmark person as JSON.
+pub const PROFILE_BYTES: u64 = 312;
+const MINUTE: u64 = 60_000;
+/// An hour in milliseconds.
+pub const HOUR: u64 = 60 * MINUTE;
+
+/// A kind of input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Data {
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Data {
     /// Nexmark persons by ID.
     Persons,
     /// Nexmark auctions by ID.
@@ -45,17 +50,21 @@ pub(crate) enum Data {
     Rows(u64),
 }
 
+/// The value of [`Data::Payments`].
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Payment {
-    pub(crate) id: i64,
-    pub(crate) cents: i64,
+pub struct Payment {
+    /// The sequence number.
+    pub id: i64,
+    /// The amount.
+    pub cents: i64,
 }
 
 /// Key, value and timestamp.
 type Record = (u64, Vec<u8>, u64);
 
 impl Data {
-    pub(crate) fn proportion(self) -> u64 {
+    /// Returns the weight of this input among the records of a workload.
+    pub fn proportion(self) -> u64 {
         match self {
             Self::Auctions => 3,
             Self::Bids => 46,
@@ -64,7 +73,8 @@ impl Data {
         }
     }
 
-    pub(crate) fn generate(self, records: u64, start: u64) -> impl Iterator<Item = Result<Record, BoxError>> {
+    /// Returns keys, values and timestamps. The timestamps are relative to `start`, in milliseconds since the epoch.
+    pub fn generate(self, records: u64, start: u64) -> impl Iterator<Item = Result<Record, BoxError>> {
         let config = NexmarkConfig {
             base_time: start,
             ..NexmarkConfig::default()
@@ -139,7 +149,7 @@ fn click(n: u64, records: u64) -> (u64, u64) {
 }
 
 /// Counts the distinct keys of `Clicks` that occur in or after minute `since_minute`.
-pub(crate) fn clicked_keys(records: u64, since_minute: u64) -> u64 {
+pub fn clicked_keys(records: u64, since_minute: u64) -> u64 {
     let clicks = (0..records).map(|n| click(n, records));
     let keys: HashSet<_> = clicks
         .filter_map(|(key, minute)| (minute >= since_minute).then_some(key))
@@ -147,7 +157,8 @@ pub(crate) fn clicked_keys(records: u64, since_minute: u64) -> u64 {
     keys.len() as u64
 }
 
-pub(crate) fn random(n: u64) -> u64 {
+/// Returns the `n`-th number of a fixed pseudo-random sequence.
+pub fn random(n: u64) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(n)
 }
 
@@ -155,4 +166,15 @@ pub(crate) fn random(n: u64) -> u64 {
 fn skewed(n: u64, limit: u64) -> u64 {
     let uniform = (random(!n) >> 32) as f64 / 2_f64.powi(32);
     (uniform * uniform * limit as f64) as u64
+}
+
+/// Returns each record's number and send time. The intervals are random (a Poisson process), because constant
+/// intervals could synchronise with the commits.
+pub fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)> {
+    let times = (0..).scan(Duration::ZERO, move |at, n: u64| {
+        let uniform = (random(!n) >> 11) as f64 / 2_f64.powi(53);
+        *at += Duration::from_secs_f64(-(1.0 - uniform).ln() / f64::from(rate));
+        Some((n, *at))
+    });
+    times.take_while(move |(_, at)| *at < length)
 }
