@@ -11,7 +11,7 @@ mod tables;
 use clap::{Args, Subcommand};
 
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, cargo_on_workspace, program_for_comparisons};
+use crate::run::{self, Result, built_program, cargo_for_faults, cargo_on_workspace, program_for_comparisons};
 
 const WITH_KAFKA_STREAMS: &[Need] = &[
     Need::Compiler,
@@ -56,6 +56,8 @@ enum Benchmark {
     },
     /// The native consumer compared with librdkafka.
     Consume(ForwardedArguments),
+    /// The CPU time and latency of `StreamsBuilder::exact()` compared with `new()`.
+    Exact(ForwardedArguments),
     /// The time until reads and tasks resume after an instance is killed or frozen.
     Failover(ForwardedArguments),
     /// The time from a request to its committed reply, with `commit_when_idle` and on Kafka Streams.
@@ -83,6 +85,12 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Peer(forwarded)) => with_kafka_streams("compare", None, forwarded),
         Some(Benchmark::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
         Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
+        Some(Benchmark::Exact(ForwardedArguments { arguments })) => {
+            prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
+            // Both sides are the same program, so it can share the libraries of `simulate`.
+            run::run(&mut cargo_for_faults(&["exact"]))?;
+            run::run(built_program("exact").args(arguments))
+        }
         Some(Benchmark::Failover(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             run::run(program_for_comparisons("failover")?.args(arguments))

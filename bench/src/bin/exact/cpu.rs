@@ -1,0 +1,101 @@
+//! Measures the CPU time for a backlog, in pairs of runs.
+use std::time::UNIX_EPOCH;
+
+use millstream::prelude::*;
+use millstream_bench::{
+    digest::{Digest, Output},
+    input::{Data, HOUR},
+    median,
+    usage::Usage,
+};
+
+use crate::{
+    Options,
+    harness::{Commits, Harness},
+    topologies::{Mode, Part},
+};
+
+const HEADER: &str =
+    "| Topology | `new()`, CPU µs (range) | `exact()`, CPU µs (range) | Ratio (range) |\n|---|---|---|---|";
+
+pub(crate) fn compare(harness: &mut Harness, parts: &[Part], options: &Options) -> Result<(), BoxError> {
+    let input = write_backlog(harness, options.records)?;
+    let mut table = vec![HEADER.to_owned()];
+    for &part in parts {
+        let name = format!("{part:?}").to_lowercase();
+        // This run also warms up the broker and the allocator.
+        let (_, expected) = measure(harness, part, Mode::New, &input, options.records)?;
+        let mut pairs = Vec::new();
+        for number in 0..usize::from(options.pairs) {
+            let mut pair = [0.0; 2];
+            // Alternate which side is first, so that a drift in the machine's speed favours neither.
+            for side in [number % 2, 1 - number % 2] {
+                let mode = [Mode::New, Mode::Exact][side];
+                let (cpu_us, digest) = measure(harness, part, mode, &input, options.records)?;
+                if digest != expected || digest.results == 0 {
+                    return Err(
+                        format!("{name}, {mode:?}: the output is {digest:?}, and was {expected:?} at first").into(),
+                    );
+                }
+                pair[side] = cpu_us;
+            }
+            let [new, exact] = pair;
+            println!(
+                "{name}: new() {new:.2} µs, exact() {exact:.2} µs, {} results",
+                expected.results
+            );
+            pairs.push([new, exact, exact / new]);
+        }
+        let cells = [0, 1, 2].map(|column| median_and_range(pairs.iter().map(|pair| pair[column])));
+        table.push(format!("| `{name}` | {} |", cells.join(" | ")));
+    }
+    println!("\n{}\n", table.join("\n"));
+    Ok(())
+}
+
+fn write_backlog(harness: &mut Harness, records: u64) -> Result<String, BoxError> {
+    let topic = harness.create_topic("CreateTime")?;
+    let properties = [
+        ("compression.type", "lz4"),
+        ("batch.size", "65536"),
+        ("linger.ms", "1000"),
+    ];
+    let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let cluster = KafkaCluster::connect(&harness.broker.bootstrap(), &properties)?;
+    let mut writer = cluster.writer::<i64, Vec<u8>>(&topic, I64Serde, BytesSerde)?;
+    // Even the largest backlog ends in the past.
+    for record in Data::Bids.generate(records, UNIX_EPOCH.elapsed()?.as_secs() * 1_000 - 2 * HOUR) {
+        let (auction, value, time) = record?;
+        writer.send_at(harness.key_of(auction), value, time.cast_signed())?;
+    }
+    writer.flush()?;
+    Ok(topic)
+}
+
+/// Returns the CPU microseconds per input record, and the output.
+fn measure(
+    harness: &mut Harness,
+    part: Part,
+    mode: Mode,
+    input: &str,
+    records: u64,
+) -> Result<(f64, Digest), BoxError> {
+    let run = harness.start_paused(part, mode, Commits::Default, input)?;
+    let before = Usage::of(std::process::id())?.cpu_s;
+    run.app.handle().resume()?;
+    run.catch_up(if part == Part::Windows { 2 * records } else { records })?;
+    let cpu_s = Usage::of(std::process::id())?.cpu_s - before;
+    let output = if part == Part::Filter {
+        Output::Stream
+    } else {
+        Output::Table
+    };
+    let digest = Digest::read(&harness.cluster, &run.close()?, output)?;
+    Ok((cpu_s * 1e6 / records as f64, digest))
+}
+
+fn median_and_range(values: impl Iterator<Item = f64> + Clone) -> String {
+    let low = values.clone().fold(f64::INFINITY, f64::min);
+    let high = values.clone().fold(0.0, f64::max);
+    format!("{:.2} ({low:.2} to {high:.2})", median(values))
+}

@@ -1,0 +1,157 @@
+//! Starts the broker, and a new application for each run.
+use std::time::{Duration, Instant};
+
+use millstream::{
+    cluster::{Cluster, TopicInfo},
+    partition_of,
+    prelude::*,
+};
+use millstream_bench::BROKER_HEAP;
+use millstream_test_broker::{JvmCluster, ServerConfig};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::topologies::{self, Mode, Part};
+
+pub(crate) const PARTITIONS: i32 = 12;
+/// The longest time without progress.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Commits {
+    /// With `commit_when_idle`.
+    WhenIdle,
+    /// Only at the default `commit_interval`.
+    Default,
+}
+
+pub(crate) struct Harness {
+    pub(crate) cluster: KafkaCluster,
+    pub(crate) broker: JvmCluster,
+    quiet_partitions: i32,
+    names_used: u32,
+}
+
+impl Harness {
+    pub(crate) fn start(quiet_partitions: i32) -> Result<Self, BoxError> {
+        let config = ServerConfig::new(1)
+            .for_measuring()
+            // Delay the first assignment, so that an application can be paused before it receives tasks.
+            .property("group.streams.initial.rebalance.delay.ms", 200)
+            .property("group.streams.assignment.interval.ms", 0)
+            .property("group.streams.min.heartbeat.interval.ms", 300)
+            .property("group.streams.heartbeat.interval.ms", 300);
+        let heap = BROKER_HEAP.into_iter().map(str::to_owned);
+        let broker = JvmCluster::start(&heap.fold(config, ServerConfig::jvm_option))?;
+        Ok(Self {
+            cluster: KafkaCluster::connect(&broker.bootstrap(), &[])?,
+            broker,
+            quiet_partitions,
+            names_used: 0,
+        })
+    }
+
+    /// Returns a key for an auction that murmur2 places in none of the quiet partitions.
+    pub(crate) fn key_of(&self, auction: u64) -> i64 {
+        let mut key = auction.cast_signed() << 16;
+        while partition_of(&key.to_be_bytes(), PARTITIONS) < self.quiet_partitions {
+            key += 1;
+        }
+        key
+    }
+
+    fn unique_name(&mut self, kind: &str) -> String {
+        self.names_used += 1;
+        format!("{kind}-{:04}", self.names_used)
+    }
+
+    /// Creates a topic with this `message.timestamp.type`, and returns its name once the broker lists it.
+    pub(crate) fn create_topic(&mut self, timestamps: &str) -> Result<String, BoxError> {
+        let (name, start) = (self.unique_name("topic"), Instant::now());
+        let mut admin = self.cluster.admin("exact")?;
+        let topic = TopicInfo::new(&name, PARTITIONS, -1, &[("message.timestamp.type", timestamps)]);
+        admin.create_topics(&[topic], TIMEOUT)?;
+        while !admin.topics(TIMEOUT)?.contains(&name) {
+            if start.elapsed() > TIMEOUT {
+                return Err(format!("the broker does not list the new topic {name}").into());
+            }
+            std::thread::sleep(millis(10));
+        }
+        Ok(name)
+    }
+
+    /// Returns an application that has its tasks, and has processed nothing.
+    pub(crate) fn start_paused(
+        &mut self,
+        part: Part,
+        mode: Mode,
+        commits: Commits,
+        input: &str,
+    ) -> Result<Run, BoxError> {
+        let (output, state, runtime) = (self.create_topic("CreateTime")?, tempfile::tempdir()?, Runtime::new()?);
+        let (id, bootstrap) = (self.unique_name("app"), self.broker.bootstrap());
+        let config = StreamsConfig::new(&id)
+            .bootstrap_servers(&bootstrap)
+            .state_dir(state.path())
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .read_committed(true)
+            .commit_when_idle(commits == Commits::WhenIdle)
+            .stream_threads(1)
+            .read_env("COMPARE_")?;
+        let topology = topologies::build(part, mode, input, &output)?;
+        let app = runtime.block_on(KafkaStreams::with_config(config).start(topology))?;
+        let handle = app.handle();
+        handle.pause()?;
+        let run = Run {
+            app,
+            output,
+            runtime,
+            _state: state,
+        };
+        run.wait_until(|metrics| metrics.tasks_restored > 0 && handle.is_ready())?;
+        if run.app.metrics().records_processed > 0 {
+            return Err("records were processed before the measurement".into());
+        }
+        Ok(run)
+    }
+}
+
+/// An application in this process.
+pub(crate) struct Run {
+    pub(crate) app: KafkaStreams,
+    pub(crate) output: String,
+    runtime: Runtime,
+    _state: TempDir,
+}
+
+impl Run {
+    fn wait_until(&self, is_done: impl Fn(&MetricsSnapshot) -> bool) -> Result<(), BoxError> {
+        let (mut processed, mut since) = (0, Instant::now());
+        loop {
+            let metrics = self.app.metrics();
+            if let Some(error) = self.app.error() {
+                return Err(error.into());
+            } else if is_done(&metrics) {
+                return Ok(());
+            } else if metrics.records_processed > processed {
+                (processed, since) = (metrics.records_processed, Instant::now());
+            } else if since.elapsed() > TIMEOUT {
+                return Err(format!("the application makes no progress after {processed} records").into());
+            }
+            std::thread::sleep(millis(20));
+        }
+    }
+
+    /// Waits until the tasks have processed this many records, and all output is readable.
+    pub(crate) fn catch_up(&self, records: u64) -> Result<(), BoxError> {
+        // `until_caught_up` sends requests and forces commits, so it gets only the last commit.
+        self.wait_until(|metrics| metrics.records_processed >= records)?;
+        Ok(self.runtime.block_on(self.app.until_caught_up(TIMEOUT))?)
+    }
+
+    /// Closes the application, and returns its output topic.
+    pub(crate) fn close(self) -> Result<String, BoxError> {
+        self.runtime.block_on(self.app.close(CloseOptions::default()))?;
+        Ok(self.output)
+    }
+}

@@ -1,0 +1,61 @@
+//! Measures the CPU time and the latency of `StreamsBuilder::exact()` against `new()`, both under exactly-once.
+#![expect(clippy::print_stdout, reason = "the results are the program's output")]
+mod cpu;
+mod harness;
+mod latency;
+mod topologies;
+
+use clap::{Parser, value_parser};
+use millstream_bench::BoxError;
+
+use harness::{Commits, Harness, PARTITIONS};
+use topologies::Part;
+
+/// Compares `StreamsBuilder::exact()` with `new()` under exactly-once, on a broker on loopback.
+#[derive(Parser)]
+struct Options {
+    /// What to measure, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "filter,aggregate,windows,latency")]
+    parts: Vec<Part>,
+    /// How many of the 12 input partitions get no records.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(i32).range(0..i64::from(PARTITIONS)))]
+    quiet_partitions: i32,
+    /// CPU: the records of the backlog.
+    #[arg(long, default_value_t = 400_000, value_parser = value_parser!(u64).range(10_000..=50_000_000))]
+    records: u64,
+    /// CPU: the pairs of runs for each topology.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
+    pairs: u16,
+    /// Latency: records per second, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "5,200", value_parser = value_parser!(u32).range(1..))]
+    rates: Vec<u32>,
+    /// Latency: the commit settings, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "when-idle")]
+    commits: Vec<Commits>,
+    /// Latency: the measured length of a run.
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u16).range(1..))]
+    seconds: u16,
+    /// Latency: the runs of each case, in turns. Their samples are pooled.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    runs: u16,
+    /// Latency: the length of the load that warms up the broker.
+    #[arg(long, default_value_t = 20)]
+    warm_up_seconds: u16,
+}
+
+fn main() -> Result<(), BoxError> {
+    let options = Options::parse();
+    let mut harness = Harness::start(options.quiet_partitions)?;
+    let backlogs = Vec::from_iter(options.parts.iter().copied().filter(|part| *part != Part::Latency));
+    if !backlogs.is_empty() {
+        cpu::compare(&mut harness, &backlogs, &options)?;
+    }
+    if options.parts.contains(&Part::Latency) {
+        latency::compare(&mut harness, &options)?;
+    }
+    println!("All outputs were equal.");
+    if cfg!(debug_assertions) {
+        println!("**Millstream was not optimised.**");
+    }
+    Ok(())
+}

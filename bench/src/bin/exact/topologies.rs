@@ -1,0 +1,77 @@
+//! The measured topologies. Only the constructor of the builder differs between the two sides.
+use millstream::prelude::*;
+use millstream_bench::bids::{Price, Statistics};
+use nexmark::event::Bid;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// CPU time of a filter and a projection.
+    Filter,
+    /// CPU time of an aggregate by the input's key.
+    Aggregate,
+    /// CPU time of a windowed aggregate by another key.
+    Windows,
+    /// Latency over one repartition.
+    Latency,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mode {
+    New,
+    Exact,
+}
+
+pub(crate) fn build(part: Part, mode: Mode, input: &str, output: &str) -> Result<Topology, BuildError> {
+    let builder = match mode {
+        Mode::New => StreamsBuilder::new(),
+        Mode::Exact => StreamsBuilder::exact(),
+    };
+    builder.default_serde::<Bid>(json());
+    builder.default_serde::<Price>(json());
+    builder.default_serde::<Statistics>(json());
+    let bids = builder.stream(Consumed::<i64, Bid>::topic(input).with(I64Serde, json::<Bid>()));
+    let bidder = |_: &i64, bid: &Bid| bid.bidder as i64;
+    let add = |_: &i64, bid: &Bid, statistics: Statistics| statistics.with(bid);
+    match part {
+        Part::Filter => bids
+            .filter(|_, bid| bid.price >= 100_000)
+            .map_values(Price::of)
+            .to(output),
+        Part::Aggregate => bids
+            .group_by_key()
+            .aggregate(Statistics::default, add)
+            .to_stream()
+            .to(output),
+        Part::Windows => {
+            // The grace period keeps the unordered run from dropping records.
+            let windows = bids
+                .group_by(bidder)
+                .windowed_by(TimeWindows::of(seconds(10)).grace(days(1)));
+            windows.aggregate(Statistics::default, add).to_stream().to(output);
+        }
+        Part::Latency => bids.select_key(bidder).repartition().to(output),
+    }
+    builder.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exact_adds_no_repartition_and_no_store() {
+        let stores_by_subtopology: [(_, &[usize]); 4] = [
+            (Part::Filter, &[0]),
+            (Part::Aggregate, &[1]),
+            (Part::Windows, &[0, 1]),
+            (Part::Latency, &[0, 0]),
+        ];
+        for (part, expected) in stores_by_subtopology {
+            for mode in [Mode::New, Mode::Exact] {
+                let topology = build(part, mode, "in", "out").unwrap();
+                let stores = Vec::from_iter(topology.subtopologies().iter().map(|each| each.stores.len()));
+                assert_eq!(stores, expected, "{part:?}, {mode:?}");
+            }
+        }
+    }
+}
