@@ -23,8 +23,16 @@ when the rain falls the mill turns
 no rain no stream no mill";
 
 /// Builds the topology, which reads lines from `LINES` and writes the count of each word to `COUNTS`.
+pub fn exact_topology() -> Result<Topology, BuildError> {
+    count_words(&StreamsBuilder::exact())
+}
+
+/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
 pub fn topology() -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    count_words(&StreamsBuilder::new())
+}
+
+fn count_words(builder: &StreamsBuilder) -> Result<Topology, BuildError> {
     builder
         .stream::<Option<String>, String>(LINES)
         .flat_map_values(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
@@ -52,11 +60,15 @@ pub async fn run(arguments: &Arguments) -> Result<BTreeMap<String, i64>, BoxErro
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[LINES, COUNTS], PARTITIONS)?;
     let state = StateDir::of(&arguments.common)?;
+    let topology = match arguments.common.runs_exact(&*cluster, APPLICATION)? {
+        true => exact_topology()?,
+        false => topology()?,
+    };
     if !arguments.common.generates() {
-        serve(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
+        serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
         return Ok(BTreeMap::new());
     }
-    let app = start(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
+    let app = start(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
     let lines = (0..arguments.repeat).flat_map(|_| TEXT.lines().map(|line| (None, line)));
     cluster.write(LINES, OptionSerde::new(StringSerde), StringSerde, lines)?;
     app.until_caught_up(CATCH_UP_TIMEOUT).await?;

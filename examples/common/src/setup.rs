@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum, builder::RangedU64ValueParser};
 use millstream::cluster::Cluster;
 use millstream::cluster::memory::MemoryCluster;
 use millstream::config::StreamsConfig;
+use millstream::dsl::topology::manifest::{self, Manifest};
 use millstream::prelude::*;
 use millstream::{ErrorKind, UncaughtAction};
 
@@ -47,9 +48,12 @@ pub struct CommonArguments {
     /// stopped.
     #[arg(long)]
     pub generate: bool,
-    /// Use exactly-once processing.
+    /// Use exactly-once processing. This is the default, except on state of the Kafka Streams-compatible mode.
     #[arg(long)]
     pub exactly_once: bool,
+    /// Use at-least-once processing, and therefore the Kafka Streams-compatible mode.
+    #[arg(long, conflicts_with = "exactly_once")]
+    pub at_least_once: bool,
     /// Stream threads.
     #[arg(long, default_value_t = 2, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1024))]
     pub threads: usize,
@@ -83,6 +87,11 @@ impl CommonArguments {
     /// Returns whether this run generates its own input. Such a run ends when it has processed that input.
     pub fn generates(&self) -> bool {
         self.generate || self.bootstrap.is_none()
+    }
+
+    /// Returns whether to run the topology of `StreamsBuilder::exact()`, rather than that of `new()`.
+    pub fn runs_exact(&self, cluster: &dyn Cluster, application_id: &str) -> Result<bool, BoxError> {
+        Ok(!self.at_least_once && can_be_exact(cluster, application_id)?)
     }
 
     fn close_options(&self) -> CloseOptions {
@@ -129,6 +138,29 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
         None => StreamsConfig::new(""),
     };
     Ok(Arc::new(settings.bootstrap_servers(servers).cluster()?))
+}
+
+/// Returns false if the application has state from `StreamsBuilder::new()`. It then keeps that builder until it is
+/// reset, because a killed instance leaves records in repartition topics that an exact topology does not read.
+pub fn can_be_exact(cluster: &dyn Cluster, application_id: &str) -> Result<bool, BoxError> {
+    let topics = cluster.admin(application_id)?.topics(START_TIMEOUT)?;
+    let (prefix, manifests) = (format!("{application_id}-"), manifest::topic(application_id));
+    let is_changelog = |topic: &String| topic.starts_with(&prefix) && topic.ends_with("-changelog");
+    if !topics.iter().any(is_changelog) {
+        return Ok(true);
+    }
+    // An instance records its manifest before its changelogs are created. The first releases recorded none.
+    if topics.contains(&manifests)
+        && let Some((_, last)) = cluster.read(&manifests, BytesSerde, BytesSerde)?.last()
+        && Manifest::decode(last)?.exact
+    {
+        return Ok(true);
+    }
+    tracing::warn!(
+        "continuing in the Kafka Streams-compatible mode, which wrote the existing state; for an exact topology, stop all \
+         instances and run `millstream reset {application_id}`"
+    );
+    Ok(false)
 }
 
 /// Returns whether the application can use ordered repartition topics. Returns false if an earlier version of the
@@ -228,13 +260,7 @@ fn configure(
     state: &StateDir,
     extension: &dyn Extension,
 ) -> Result<KafkaStreamsBuilder, BoxError> {
-    let guarantee = if arguments.exactly_once {
-        ProcessingGuarantee::ExactlyOnce
-    } else {
-        ProcessingGuarantee::AtLeastOnce
-    };
     let builder = KafkaStreams::builder(application_id)
-        .processing_guarantee(guarantee)
         .commit_interval(Duration::from_millis(100))
         .stream_threads(arguments.threads);
     let mut builder = match arguments.group_protocol {
@@ -242,6 +268,9 @@ fn configure(
         Groups::Classic => builder.group_protocol(GroupProtocol::Classic),
         Groups::Auto => builder,
     };
+    if arguments.exactly_once {
+        builder = builder.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    }
     if let Some(path) = &state.path {
         builder = builder.state_dir(path);
     }

@@ -10,10 +10,11 @@ use millstream::prelude::*;
 use super::generator::{Event, Generator, InjectedFraud};
 use super::model::{Alert, CardPresent, Payment, Profile};
 use super::summary::Summary;
-use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, topology};
+use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, exact_topology, topology};
 use millstream_examples_common::BoxError;
 use millstream_examples_common::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, serve, start};
 
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Finds fraud in card payments.
@@ -42,11 +43,15 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let begin = Instant::now();
     // Read only new alerts, because the topic may contain alerts from an earlier run on the same cluster.
     let alerts = cluster.reader(ALERTS, StringSerde, json::<Alert>(), StartOffset::Latest)?;
+    let topology = match arguments.common.runs_exact(&*cluster, APPLICATION)? {
+        true => exact_topology()?,
+        false => topology()?,
+    };
     if !arguments.common.generates() {
-        serve(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
+        serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
         return Ok(Summary::default());
     }
-    let app = start(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
+    let app = start(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments).ending_at(now_ms);
     show_progress(&format!("checking {} payments", arguments.payments), true);
@@ -99,6 +104,9 @@ async fn count_alerts_until_done(
         alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;
         show_progress(&format!("{} alerts, {lag} records to go", summary.alerts()), false);
         if complete && lag == 0 {
+            // The last alerts may still be on their way through the repartition topic.
+            app.until_caught_up(CATCH_UP_TIMEOUT).await?;
+            alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;
             return Ok(summary);
         }
         if let Some(error) = app.error() {

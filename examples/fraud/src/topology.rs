@@ -12,8 +12,27 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// Builds the topology. It reads payments, profiles and card-present events, and writes alerts. It also stores the
 /// highest-scoring alert of each card in the table [`RISK`].
+pub fn exact_topology() -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::exact();
+    // The output and the table share one repartition topic.
+    let alerts =
+        find_alerts(&builder).repartition_with(Repartitioned::named("alerts").with(StringSerde, json::<Alert>()));
+    alerts.to(Produced::topic(ALERTS).with(StringSerde, json()));
+    let risk = Materialized::named(RISK).with(StringSerde, json::<Alert>());
+    let _ = alerts.group_by_key().reduce_with(rules::higher_scoring, risk);
+    builder.build()
+}
+
+/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
 pub fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
+    find_alerts(&builder).to(Produced::topic(ALERTS).with(StringSerde, json()));
+    let alerts = builder.stream(Consumed::topic(ALERTS).with(StringSerde, json::<Alert>()));
+    let _ = alerts.group_by_key().reduce_with(rules::higher_scoring, RISK);
+    builder.build()
+}
+
+fn find_alerts(builder: &StreamsBuilder) -> KStream<String, Alert> {
     let payments = builder.stream(Consumed::topic(PAYMENTS).with(StringSerde, json::<Payment>()));
     let profiles = builder.table(Consumed::topic(PROFILES).with(StringSerde, json::<Profile>()));
     let presents = builder.stream(Consumed::topic(CARD_PRESENTS).with(StringSerde, json::<CardPresent>()));
@@ -43,9 +62,4 @@ pub fn topology() -> Result<Topology, BuildError> {
         .merge(&burst_alerts)
         .merge(&elsewhere)
         .filter(|_, alert| rules::is_suspicious(alert))
-        .to(Produced::topic(ALERTS).with(StringSerde, json()));
-
-    let alerts = builder.stream(Consumed::topic(ALERTS).with(StringSerde, json::<Alert>()));
-    let _ = alerts.group_by_key().reduce_with(rules::higher_scoring, RISK);
-    builder.build()
 }

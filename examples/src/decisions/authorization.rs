@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use millstream::cluster::{Cluster, TopicInfo};
+use millstream::dsl::topology::Risk;
 use millstream::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +80,8 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
     verdicts.reply();
 
     // No outside producer can reach the in-process cluster, so new versions of the rules are also accepted as requests.
+    // A version applies from the time at which it reaches `RULES`, so a backlog of changes takes effect later.
+    builder.accept(Risk::Feedback);
     let changes = builder.requests::<String, Rules>(RULE_CHANGES, REPLIES);
     changes.to(RULES);
     changes.reply();

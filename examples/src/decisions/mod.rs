@@ -32,7 +32,7 @@ mod topology;
 pub use generator::{Event, Generator};
 pub use model::{Chargeback, Customer, Decision, Evidence, Payment, Verdict};
 pub use program::{Arguments, Quality, run};
-pub use topology::{topology, topology_with};
+pub use topology::{exact_topology, topology, topology_with};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "card-decisions";

@@ -58,7 +58,7 @@ pub struct Arguments {
 pub struct Quality {
     /// Payments with a decision.
     pub decided: usize,
-    /// Payments with several decisions. Must be zero with `--exactly-once`.
+    /// Payments with several decisions. Must be zero under exactly-once.
     pub repeated: usize,
     /// Fraudulent payments that were challenged or declined.
     pub caught: usize,
@@ -81,7 +81,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let mut decisions = cluster.reader(DECISIONS, StringSerde, json::<Decision>(), StartOffset::Latest)?;
     let service = ScoringService::start().await?;
     let authorizes = arguments.authorize || common.bootstrap.is_none();
-    let (topology, ordered) = topology_for(&*cluster, Scorer::at(service.address()), authorizes)?;
+    let (topology, ordered) = topology_for(&*cluster, &common, Scorer::at(service.address()), authorizes)?;
     let requests = Requests::of(&cluster, authorizes)?;
     if !common.generates() {
         serve_with(APPLICATION, topology, &cluster, &common, &state, &requests).await?;
@@ -136,9 +136,14 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
 }
 
 /// Returns the current topology and `true`, or the legacy topology and `false` if the legacy topics already exist.
-fn topology_for(cluster: &dyn Cluster, scorer: Scorer, authorizes: bool) -> Result<(Topology, bool), BoxError> {
+fn topology_for(
+    cluster: &dyn Cluster,
+    common: &CommonArguments,
+    scorer: Scorer,
+    authorizes: bool,
+) -> Result<(Topology, bool), BoxError> {
     if can_order(cluster, APPLICATION, "by-device-repartition")? {
-        let builder = define(scorer);
+        let builder = define(scorer, common.runs_exact(cluster, APPLICATION)?);
         if authorizes {
             authorization::prepare(cluster)?;
             authorization::add_to(&builder);
@@ -177,6 +182,7 @@ fn child_arguments(common: &CommonArguments, authorizes: bool) -> Vec<String> {
     arguments.extend(["--group-protocol".to_owned(), "classic".to_owned()]);
     arguments.extend(["--threads".to_owned(), common.threads.to_string()]);
     arguments.extend(common.exactly_once.then(|| "--exactly-once".to_owned()));
+    arguments.extend(common.at_least_once.then(|| "--at-least-once".to_owned()));
     arguments.extend(authorizes.then(|| "--authorize".to_owned()));
     arguments
 }
@@ -314,11 +320,22 @@ mod tests {
     use crate::setup::start;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_application_with_authorizations_is_exact_and_starts() -> Result<(), BoxError> {
+        let common = Arguments::parse_from(["card_decisions", "--threads", "1"]).common;
+        let (cluster, state) = (connect(&common)?, StateDir::of(&common)?);
+        cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], 1)?;
+        let (topology, _) = topology_for(&*cluster, &common, Scorer::in_process(), true)?;
+        assert!(topology.event_time().is_exact());
+        let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
+        Ok(app.close(CloseOptions::default()).await?)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_chargeback_finds_a_payment_that_an_earlier_version_decided() -> Result<(), BoxError> {
         let common = Arguments::parse_from(["card_decisions", "--threads", "1"]).common;
         let (cluster, state) = (connect(&common)?, StateDir::of(&common)?);
         cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], 1)?;
-        assert!(topology_for(&*cluster, Scorer::in_process(), false)?.1);
+        assert!(topology_for(&*cluster, &common, Scorer::in_process(), false)?.1);
         let payment = |id| {
             Event::Payment(
                 "card".into(),
@@ -337,7 +354,7 @@ mod tests {
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         app.close(CloseOptions::default()).await?;
 
-        let (topology, _) = topology_for(&*cluster, Scorer::in_process(), false)?;
+        let (topology, _) = topology_for(&*cluster, &common, Scorer::in_process(), false)?;
         let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
         for event in [Event::Chargeback(1, Chargeback { reason: String::new() }), payment(2)] {
             writers.write_events(&[(now_ms + 1, event)])?;

@@ -9,6 +9,14 @@ use super::{CHARGEBACKS, CUSTOMERS, DECIDED, DECISIONS, PAYMENTS};
 /// The number of days in which a payment can be disputed. State about the payment and its device is kept that long.
 const DISPUTE_DAYS: u64 = 120;
 
+/// Decides each payment, with scoring in this process. The table [`DECIDED`] has the decisions by payment ID.
+///
+/// # Errors
+/// Fails only if the topology is edited incorrectly.
+pub fn exact_topology() -> Result<Topology, BuildError> {
+    define(Scorer::in_process(), true).build()
+}
+
 /// Like [`topology_with`], with scoring in this process. It does no I/O, so it also runs in the simulator.
 ///
 /// # Errors
@@ -17,17 +25,23 @@ pub fn topology() -> Result<Topology, BuildError> {
     topology_with(Scorer::in_process())
 }
 
-/// Decides each payment with `scorer`. The table [`DECIDED`] has the decisions by payment ID.
+/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
+/// It decides with `scorer`.
 ///
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
 pub fn topology_with(scorer: Scorer) -> Result<Topology, BuildError> {
-    define(scorer).build()
+    define(scorer, false).build()
 }
 
-pub(super) fn define(scorer: Scorer) -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
-    builder.event_time(EventTime::ordered());
+pub(super) fn define(scorer: Scorer, is_exact: bool) -> StreamsBuilder {
+    let builder = if is_exact {
+        StreamsBuilder::exact()
+    } else {
+        let compatible = StreamsBuilder::new();
+        compatible.event_time(EventTime::ordered());
+        compatible
+    };
     let customers = builder.debezium_table::<String, Customer>(CUSTOMERS, StringSerde);
     let evidence = with_device_history(&builder.stream(PAYMENTS), &builder.stream(CHARGEBACKS));
 

@@ -19,7 +19,7 @@ mod topology;
 pub use generator::Generator;
 pub use model::{Click, Entry, List, Neighbours, Quality, Trending, Visit};
 pub use program::{Arguments, run};
-pub use topology::topology;
+pub use topology::{exact_topology, topology};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "recommendations";

@@ -8,7 +8,7 @@ use millstream::prelude::*;
 
 use super::generator::{CLICK_INTERVAL_MS, Generator};
 use super::model::{Click, Quality};
-use super::{APPLICATION, CLICKS, QUALITY, TRENDING, legacy, topology};
+use super::{APPLICATION, CLICKS, QUALITY, TRENDING, exact_topology, legacy, topology};
 use crate::BoxError;
 use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
 
@@ -44,15 +44,22 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let begin = Instant::now();
     let mut quality_reader = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
     let ordered = can_order(&*cluster, APPLICATION, &format!("{}-repartition", super::LISTS))?;
-    let topology = if ordered { topology()? } else { legacy::topology()? };
+    let topology = if !ordered {
+        legacy::topology()?
+    } else if arguments.common.runs_exact(&*cluster, APPLICATION)? {
+        exact_topology()?
+    } else {
+        topology()?
+    };
     if !arguments.common.generates() {
         serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
         return Ok(Quality::default());
     }
     let app = start(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+    let now_ms: i64 = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+    // A visit has up to eight clicks, and none may lie in the future.
     let clicks = Generator::new(arguments.seed, arguments.people, arguments.visits)
-        .ending_at(now_ms)
+        .ending_at(now_ms - 7 * CLICK_INTERVAL_MS)
         .clicks();
     let count = clicks.len();
     let mut writer = cluster.writer(CLICKS, StringSerde, json::<Click>())?;

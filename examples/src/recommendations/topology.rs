@@ -3,7 +3,7 @@
 use millstream::prelude::*;
 
 use super::lists::{evaluate_against_trending, evaluate_click};
-use super::model::{Click, List, Neighbours, Suggestion, Trending, Visit};
+use super::model::{Click, List, Neighbours, Quality, Suggestion, Trending, Visit};
 use super::{ALL, CLICKS, LISTS, NEIGHBOURS, QUALITY, TRENDING};
 
 /// The state of a person or an item expires after this many days without a click.
@@ -13,11 +13,61 @@ const IDLE_DAYS: u64 = 30;
 ///
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
+pub fn exact_topology() -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::exact();
+    let clicks = builder.stream::<String, Click>(CLICKS);
+    let (clicks_to_evaluate, lists) = build_lists(&clicks);
+    let trending = trending_items(&clicks);
+    trending.to(TRENDING);
+    // Unlike a global table, this one gives each click the ranking of its own time.
+    let trending = trending.to_table_opt_with(Materialized::named("trending-items"));
+
+    clicks_to_evaluate
+        .left_join(&lists, evaluate)
+        .select_key(|_, _| ALL.to_owned())
+        .repartition_with(Repartitioned::named("evaluated").with(StringSerde, json::<(String, Quality)>()))
+        .left_join(&trending, |(item, quality), trending| {
+            evaluate_against_trending(item, *quality, trending)
+        })
+        .group_by_key()
+        .reduce_with(|all, one| all.merge(one), "hit-rates")
+        .to_stream()
+        .to(QUALITY);
+    builder.build()
+}
+
+/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
+///
+/// # Errors
+/// Fails only if the topology is edited incorrectly.
 pub fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let clicks = builder.stream::<String, Click>(CLICKS);
+    let (clicks_to_evaluate, lists) = build_lists(&clicks);
+    trending_items(&clicks).to(TRENDING);
+    let trending = builder.global_table::<String, Trending>(TRENDING);
 
+    clicks_to_evaluate
+        .left_join(&lists, evaluate)
+        .left_join_global(
+            &trending,
+            |_, _| ALL.to_owned(),
+            |(item, quality), trending| evaluate_against_trending(item, *quality, trending),
+        )
+        .group_by(|_, _| ALL.to_owned())
+        .reduce(|all, one| all.merge(one))
+        .to_stream()
+        .to(QUALITY);
+    builder.build()
+}
+
+fn evaluate(click: &Click, list: Option<&List>) -> (String, Quality) {
+    (click.item.clone(), evaluate_click(&click.item, list))
+}
+
+/// Returns the clicks to evaluate, and the list of each user.
+fn build_lists(clicks: &KStream<String, Click>) -> (KStream<String, Click>, KTable<String, List>) {
     // A click is evaluated against the user's list as of the click's timestamp, so the click must wait for earlier list
     // updates. The input topic cannot wait for them, because the updates are computed from that same topic. Therefore a
     // copy of each click waits in a repartition topic. The copy is declared first, so that a click is evaluated before
@@ -64,24 +114,7 @@ pub fn topology() -> Result<Topology, BuildError> {
             |_, suggestion, list| list.add_suggestion(suggestion),
             Materialized::named(LISTS).ttl(days(IDLE_DAYS)),
         );
-
-    trending_items(&clicks).to(TRENDING);
-    let trending = builder.global_table::<String, Trending>(TRENDING);
-
-    clicks_to_evaluate
-        .left_join(&lists, |click, list| {
-            (click.item.clone(), evaluate_click(&click.item, list))
-        })
-        .left_join_global(
-            &trending,
-            |_, _| ALL.to_owned(),
-            |(item, quality), trending| evaluate_against_trending(item, *quality, trending),
-        )
-        .group_by(|_, _| ALL.to_owned())
-        .reduce(|all, one| all.merge(one))
-        .to_stream()
-        .to(QUALITY);
-    builder.build()
+    (clicks_to_evaluate, lists)
 }
 
 /// Ranks items by their click count in the hour before their latest click. An item expires after an idle hour.

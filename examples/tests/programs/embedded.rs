@@ -25,7 +25,7 @@ async fn run_word_count(guarantee: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn words_are_counted_at_least_once() {
-    run_word_count(&[]).await;
+    run_word_count(&["--at-least-once"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,7 +46,7 @@ async fn run_fraud_detection(guarantee: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn injected_fraud_is_found_at_least_once() {
-    run_fraud_detection(&[]).await;
+    run_fraud_detection(&["--at-least-once"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 #[cfg(feature = "schemas")]
 mod decisions;
 mod embedded;
+mod exact;
 mod fraud_simulated;
 mod fraud_topology;
 mod payment_alerts;

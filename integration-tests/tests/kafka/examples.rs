@@ -33,7 +33,7 @@ fn run_word_count(server: &KafkaServer, guarantee: &[&str]) {
 // An example has fixed topic names, so only one of its tests can use the shared broker.
 #[test]
 fn words_are_counted_at_least_once() {
-    run_word_count(&KafkaServer::shared().unwrap(), &[]);
+    run_word_count(&KafkaServer::shared().unwrap(), &["--at-least-once"]);
 }
 
 fn run_fraud_on(server: &KafkaServer, options: &[&str]) {
@@ -90,13 +90,13 @@ mod extended {
 
     #[test]
     fn fraud_is_detected_at_least_once() {
-        run_fraud_on(&KafkaServer::start(1).unwrap(), &[]);
+        run_fraud_on(&KafkaServer::start(1).unwrap(), &["--at-least-once"]);
     }
 
     fn fraud_in_a_classic_group(version: &str) {
         let config = ServerConfig::new(1).version(version.parse().unwrap());
         let classic = &["--group-protocol", "classic"][..];
-        for guarantee in [&["--exactly-once"][..], &[]] {
+        for guarantee in [&["--exactly-once"][..], &["--at-least-once"]] {
             // Each run needs its own cluster, because the runs under both guarantees write to the same topics.
             let server = KafkaServer::start_with(&config).unwrap();
             run_fraud_on(&server, &[classic, guarantee].concat());
