@@ -19,12 +19,10 @@ pub fn topology<F>(score: impl Fn(Velocity) -> F + Send + Sync + 'static) -> Res
 where
     F: Future<Output = Result<f64, BoxError>> + Send + 'static,
 {
-    let builder = StreamsBuilder::new();
-    builder.event_time(EventTime::ordered().close_when_idle(minutes(1)));
-    // Without `max_ahead`, one timestamp from the future would fire every timer.
-    let payments = Consumed::topic("payments").event_time(|p: &Payment| p.at_ms);
-    let payments = builder.stream::<String, _>(payments.max_ahead(minutes(5)));
-    let confirmations = builder.stream::<String, String>(Consumed::topic("confirmations").max_ahead(minutes(5)));
+    let builder = StreamsBuilder::exact();
+    builder.event_time(EventTime::default().close_when_idle(minutes(1)));
+    let payments = builder.stream::<String, _>(Consumed::topic("payments").event_time(|p: &Payment| p.at_ms));
+    let confirmations = builder.stream::<String, String>("confirmations");
     let by_card = payments
         .select_key(|_, p| p.card.clone())
         .repartition_with(Repartitioned::named("by-card"));
@@ -34,25 +32,25 @@ where
     let sums = features.sum("cents", [minutes(1), hours(1), days(1)], |p| p.cents);
     let velocity = move |_: &Payment, all: &Features| Velocity(counts.map(|f| all[f]), sums.map(|f| all[f]));
     let scoring = Async::named("score").concurrency(256).timeout(seconds(1)).retries(3);
-    by_card
+    let risky = by_card
         .group_by_key()
         .rolling(features, velocity)
         .map_values_async(move |call| score(call.value), scoring)
         .filter_map_values(|risk| (*risk > 0.9).then(|| format!("risk {risk}")))
-        .to("alerts");
+        .repartition_with(Repartitioned::named("risky"));
 
     let declines = Keyed::named("declines").ttl(minutes(5));
-    by_card
+    let guessed = by_card
         .process_keyed(declines, |count: &mut u32, event, out| match event {
             KeyedEvent::Record(payment) if payment.declined => *count += 1,
             _ if *count >= 3 => out.emit(format!("success after {} declines", std::mem::take(count))),
             _ => *count = 0,
         })
-        .to("alerts");
+        .repartition_with(Repartitioned::named("guessed"));
 
     // A confirmation can precede its payment, so the state records that it has arrived. The timer is named by card.
     let confirmed = Keyed::named("confirmed").ttl(hours(1));
-    payments
+    let unconfirmed = payments
         .filter_map_values(|p| (!p.declined).then(|| Some(p.card.clone())))
         .merge(&confirmations.map_values(|_| None))
         .process_keyed(confirmed, |confirmed: &mut bool, event, out| match event {
@@ -62,6 +60,9 @@ where
             KeyedEvent::Timer(card) => out.emit(card.to_owned()),
         })
         .map(|id, card| (card.clone(), format!("payment {id} is not confirmed")))
-        .to("alerts");
+        .repartition_with(Repartitioned::named("unconfirmed"));
+
+    // The three repartitions let the alerts of a card wait for each other, so they are written in time order.
+    risky.merge(&guessed).merge(&unconfirmed).to("alerts");
     builder.build()
 }

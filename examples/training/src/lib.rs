@@ -56,7 +56,6 @@ millstream::json_serde!(Payment, Chargeback, Row, Event);
 
 /// Returns the feature rows and the chargebacks, both keyed by payment ID. Records before `cut_over` come from files.
 fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
-    builder.event_time(EventTime::ordered());
     let chargebacks = Consumed::topic("chargebacks").event_time(|c: &Chargeback| c.known_at.0);
     let payments = Consumed::<i64, Payment>::topic("payments").event_time(|p: &Payment| p.at.0);
     let (chargebacks, payments) = match cut_over {
@@ -106,13 +105,13 @@ fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Ro
 /// # Errors
 /// If the topology is invalid.
 pub fn training() -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::exact();
     let (rows, chargebacks) = features(&builder, None);
     let label = |row: &Row, chargeback: Option<&Chargeback>| Row {
         fraud: Some(chargeback.is_some()),
         ..row.clone()
     };
-    let windows = JoinWindows::of(Duration::ZERO).after(LABEL_DELAY);
+    let windows = JoinWindows::of(Duration::ZERO).after(LABEL_DELAY).grace(Duration::ZERO);
     // The rows are computed from the chargebacks, and reach this join through repartition topics. The chargebacks are
     // repartitioned too, because in a live application they would otherwise run ahead of the rows.
     rows.left_join_stream(&chargebacks.repartition(), label, windows)
@@ -143,7 +142,7 @@ impl Model {
 /// # Errors
 /// If the model needs a column that the features lack.
 pub fn scoring(model: Model, cut_over: i64) -> Result<Topology, BoxError> {
-    let (builder, model_columns) = (StreamsBuilder::new(), Vec::from_iter(model.weights.keys().cloned()));
+    let (builder, model_columns) = (StreamsBuilder::exact(), Vec::from_iter(model.weights.keys().cloned()));
     let (rows, _) = features(&builder, Some(cut_over));
     rows.map_values(move |row| model.score(&row.features)).to("scores");
     let topology = builder.build()?;

@@ -85,7 +85,6 @@ pub async fn live(dir: &Path) -> Result<Vec<(i64, f64)>, BoxError> {
     cluster.write::<i64, Chargeback>("chargebacks", I64Serde, json(), reported)?;
 
     let app = KafkaStreams::builder("scoring")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .history("payments", payments(dir))
         .history("chargebacks", chargebacks(dir))
         .start_on(cluster.clone(), scoring(serde_json::from_slice(&model)?, cut_over)?)

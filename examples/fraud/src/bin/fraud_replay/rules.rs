@@ -32,9 +32,11 @@ pub(crate) fn topology() -> Result<Topology, BuildError> {
     let [in_minute, in_month] = features.count("payments", [minutes(1), days(30)]);
     let [spent] = features.sum("spent", [days(30)], |payment| payment.amount.abs());
 
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::exact();
+    // The file is sorted, so a date in the future makes no other payment late.
+    let payments = Consumed::topic(PAYMENTS).max_ahead(std::time::Duration::MAX);
     builder
-        .stream(Consumed::topic(PAYMENTS).with(StringSerde, json::<Payment>()))
+        .stream(payments.with(StringSerde, json::<Payment>()))
         .group_by_key()
         .rolling(features, move |payment, card| {
             // The rolling features include the current payment. Subtract it to get the mean of the earlier payments.
