@@ -6,6 +6,7 @@ mod order_details;
 use clap::Parser;
 use millstream::{TopologyChanges, prelude::*};
 use millstream_connectors::Redis;
+use millstream_examples_common::setup::can_be_exact;
 
 use crate::amqp_bridge::TOPIC;
 
@@ -28,8 +29,14 @@ enum Program {
 async fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt().init();
     let (app, topology) = match Program::parse() {
-        Program::OrderDetails => (app("order-details")?, order_details::topology()?),
-        Program::MessageCounts => (app("message-counts")?, message_counts::topology()?),
+        Program::OrderDetails => (
+            app("order-details")?,
+            order_details::topology(&builder("order-details")?)?,
+        ),
+        Program::MessageCounts => (
+            app("message-counts")?,
+            message_counts::topology(&builder("message-counts")?)?,
+        ),
         Program::AmqpBridge(options) => {
             let app = app("amqp-bridge")?.source(TOPIC, amqp_bridge::source(&options));
             (app, no_op_topology(TOPIC)?)
@@ -45,17 +52,30 @@ async fn main() -> Result<(), BoxError> {
     Ok(app.start(topology).await?.until_stopped().await?)
 }
 
-fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
-    let config = StreamsConfig::new(id)
+fn config(id: &str) -> millstream::Result<StreamsConfig> {
+    StreamsConfig::new(id)
         .bootstrap_servers("localhost:9092")
-        .read_env("MILLSTREAM_")?;
-    Ok(KafkaStreams::with_config(
-        config.processing_guarantee(ProcessingGuarantee::ExactlyOnce),
-    ))
+        .read_env("MILLSTREAM_")
+}
+
+fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
+    // Only the topologies of `StreamsBuilder::new()` need this setting.
+    let config = config(id)?.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    Ok(KafkaStreams::with_config(config))
+}
+
+/// Returns an exact builder, unless the program has the state of an earlier version.
+fn builder(id: &str) -> Result<StreamsBuilder, BoxError> {
+    let id = std::env::var("MILLSTREAM_APPLICATION_ID").unwrap_or_else(|_| id.to_owned());
+    Ok(match can_be_exact(&config(&id)?.cluster()?, &id)? {
+        true => StreamsBuilder::exact(),
+        false => StreamsBuilder::new(),
+    })
 }
 
 /// Returns a topology that reads `topic` and discards the records. Source and sink connectors run only on instances
-/// that have a task, so even a program that only copies records needs a topology.
+/// that have a task, so even a program that only copies records needs a topology. It has no result, so `exact()` would
+/// only stop the copy at a timestamp from the future.
 fn no_op_topology(topic: &str) -> Result<Topology, BuildError> {
     let (builder, bytes) = (StreamsBuilder::new(), || OptionSerde::new(BytesSerde));
     builder

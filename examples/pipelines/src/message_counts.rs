@@ -3,10 +3,11 @@ use millstream::prelude::*;
 
 use crate::amqp_bridge::{Message, TOPIC};
 
-pub(crate) fn topology() -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+pub(crate) fn topology(builder: &StreamsBuilder) -> Result<Topology, BuildError> {
+    // A clock that is an hour ahead only shortens the day in which a repeated ID is recognized.
+    let messages = Consumed::topic(TOPIC).max_ahead(hours(1));
     builder
-        .stream(Consumed::topic(TOPIC).with(StringSerde, json::<Message>()))
+        .stream(messages.with(StringSerde, json::<Message>()))
         .deduplicate_with(|_, message| message.id.clone(), hours(24), "seen")
         .group_by_key()
         .count_with(Materialized::named("counts"))

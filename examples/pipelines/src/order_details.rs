@@ -1,6 +1,6 @@
 //! Keeps the table `order_details` equal to the join of `orders` and `customers`. See `postgres/tables.sql`.
-use millstream::prelude::*;
-use millstream_schemas::{DebeziumTable, connect_json};
+use millstream::{dsl::serde::SerdeError, prelude::*};
+use millstream_schemas::{ConnectJson, DebeziumTable, connect_json};
 use serde::{Deserialize, Serialize};
 
 /// A row of `orders`. Decimals, dates and times are strings, because a string can represent every PostgreSQL value.
@@ -58,6 +58,19 @@ struct OrderKey {
     id: i64,
 }
 
+/// Writes an ID as an [`OrderKey`]. Unlike `select_key`, it needs no repartition to keep the updates of a row in order.
+struct OrderKeySerde(ConnectJson<OrderKey>);
+
+impl Serde<i64> for OrderKeySerde {
+    fn serialize(&self, id: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.0.serialize(&OrderKey { id: *id }, out)
+    }
+
+    fn deserialize(&self, bytes: &[u8]) -> Result<i64, SerdeError> {
+        Ok(self.0.deserialize(bytes)?.id)
+    }
+}
+
 /// The type for values that the JDBC sink cannot write as Kafka Connect types, such as NaN and arrays of decimals.
 const LITERAL: &str = "postgres.literal";
 const DATETIME: &str = "postgres.datetime";
@@ -86,21 +99,19 @@ const COLUMN_TYPES: &[(&str, &str)] = &[
     ("reminders", DATETIME),
 ];
 
-pub(crate) fn topology() -> Result<Topology, BoxError> {
-    let builder = StreamsBuilder::new();
+pub(crate) fn topology(builder: &StreamsBuilder) -> Result<Topology, BoxError> {
     let orders: KTable<i64, Order> = DebeziumTable::named("orders", "pg.public.orders", I64Serde)
         .keep_unchanged_columns()
-        .build(&builder);
+        .build(builder);
     let customers: KTable<i64, Customer> = DebeziumTable::named("customers", "pg.public.customers", I64Serde)
         .keep_unchanged_columns()
-        .build(&builder);
-    let keys = connect_json::<OrderKey>().with_schema(&[])?;
+        .build(builder);
+    let keys = OrderKeySerde(connect_json::<OrderKey>().with_schema(&[])?);
     // `OptionSerde` writes a tombstone for a deleted row.
     let rows = OptionSerde::new(connect_json::<Order>().with_schema(COLUMN_TYPES)?);
     orders
         .join_on(&customers, |order| order.customer_id, with_customer)
         .to_stream()
-        .select_key(|id, _| OrderKey { id: *id })
         .to(Produced::topic("order_details").with(keys, rows));
     Ok(builder.build()?)
 }
