@@ -6,7 +6,7 @@
 //! ```
 //! use millstream::prelude::*;
 //!
-//! let builder = StreamsBuilder::new();
+//! let builder = StreamsBuilder::exact();
 //! builder
 //!     .stream::<Option<String>, String>("lines")
 //!     .flat_map_values(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
@@ -17,6 +17,11 @@
 //! let topology = builder.build().unwrap();
 //! assert_eq!(topology.subtopologies().len(), 2); // re-keyed records go through a repartition topic
 //! ```
+//!
+//! [`StreamsBuilder::exact`](prelude::StreamsBuilder::exact) implies exactly-once and event-time order, and `build`
+//! rejects what can give a wrong result, with your line and the fix. Use it for a new application.
+//! [`StreamsBuilder::new`](prelude::StreamsBuilder::new) is the Kafka Streams-compatible mode, with the same names,
+//! formats and defaults.
 //!
 //! # Where to start
 //!

@@ -18,7 +18,7 @@
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let registry = SchemaRegistry::in_memory(); // or SchemaRegistry::connect("http://localhost:8081")?
-//!     let builder = StreamsBuilder::new();
+//!     let builder = StreamsBuilder::exact();
 //!     builder
 //!         .stream(Consumed::topic("orders").with(StringSerde, registry.avro::<Order>()?))
 //!         .map_values(|order| order.cents)

@@ -19,7 +19,7 @@ use super::{Consumed, KStream, source_factory};
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
 ///
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, String>("in").filter(|_, v| !v.is_empty()).to("out");
 /// let topology = builder.build()?;
 /// assert_eq!(topology.subtopologies().len(), 1);

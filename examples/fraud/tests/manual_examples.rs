@@ -17,14 +17,12 @@ struct Decision {
 millstream::json_serde!(Payment, Decision);
 
 fn topology(payments: Consumed<String, Payment>, limit: i64) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
-    builder.event_time(EventTime::ordered().slack(seconds(5)));
-
+    let builder = StreamsBuilder::exact();
     let mut features = Rolling::<Payment>::named("card");
     let [burst] = features.count("payments", [minutes(1)]);
     let [month] = features.sum("cents", [days(30)], |payment| payment.cents);
 
-    let payments = builder.requests(payments.max_ahead(minutes(1)), "verdicts");
+    let payments = builder.requests(payments, "verdicts");
     let decisions = payments.group_by_key().rolling(features, move |_, recent| Decision {
         approved: recent[burst] <= 5 && recent[month] <= limit,
         cents_30d: recent[month],
@@ -49,9 +47,9 @@ fn back_test(payments: &Path, decisions: &Path) -> Result<(), BoxError> {
 }
 
 async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64, limit: i64) -> Result<KafkaStreams, BoxError> {
-    let topology = topology(Consumed::topic("payments").history_before(cut_over_ms), limit)?;
+    let payments = Consumed::topic("payments").on_error(LogAndContinue);
+    let topology = topology(payments.history_before(cut_over_ms), limit)?;
     let app = KafkaStreams::builder("fraud")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .commit_when_idle(true)
         .state_dir(data.join("state"))
         .history("payments", history(&data.join("payments.csv")))
@@ -99,16 +97,18 @@ async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a
     let of_ann = logged.iter().filter(|(card, _)| card == "ann");
     let totals: Vec<_> = of_ann.map(|(_, decision)| decision.cents_30d).collect();
     assert_eq!(totals, [60_000, 90_000, 98_000, 106_000, 114_000, 122_000]);
+
+    assert!(pay("p5", i64::MAX).await.is_err(), "the total overflows");
+    assert_eq!(pay("p6", 1).await?.cents_30d, 122_001, "the service continues");
     Ok(app.close(CloseOptions::default()).await?)
 }
 
 fn card_testing() -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
-    builder.event_time(EventTime::ordered()); // the same alerts live and on a backlog
+    let builder = StreamsBuilder::exact(); // the same alerts live and on a backlog
     let mut features = Rolling::<i64>::named("small-payments");
     let [recent] = features.count("count", [minutes(5)]);
     builder
-        .stream(Consumed::<String, i64>::topic("payments").max_ahead(minutes(1)))
+        .stream::<String, i64>("payments")
         .filter(|_card, cents| *cents < 200)
         .group_by_key()
         .rolling(features, move |_cents, features| features[recent])
