@@ -1,5 +1,8 @@
 //! Keeps the table `order_details` equal to the join of `orders` and `customers`. See `postgres/tables.sql`.
-use millstream::{dsl::serde::SerdeError, prelude::*};
+use millstream::{
+    dsl::serde::{SerdeContext, SerdeError},
+    prelude::*,
+};
 use millstream_schemas::{ConnectJson, DebeziumTable, connect_json};
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +67,10 @@ struct OrderKeySerde(ConnectJson<OrderKey>);
 impl Serde<i64> for OrderKeySerde {
     fn serialize(&self, id: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.0.serialize(&OrderKey { id: *id }, out)
+    }
+
+    fn serialize_at(&self, id: &i64, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.0.serialize_at(&OrderKey { id: *id }, context, out)
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<i64, SerdeError> {
