@@ -57,7 +57,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     }
     let app = start(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
     let now_ms: i64 = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
-    // A visit has up to eight clicks, and none may lie in the future.
+    // A visit has up to eight clicks, and none may be in the future.
     let clicks = Generator::new(arguments.seed, arguments.people, arguments.visits)
         .ending_at(now_ms - 7 * CLICK_INTERVAL_MS)
         .clicks();
