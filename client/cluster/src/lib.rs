@@ -324,6 +324,11 @@ pub trait Consumer: Send {
         let _ = partition;
         None
     }
+    /// Like [`end`](Self::end), which is the default, but includes the records that an open transaction hides.
+    #[doc(hidden)]
+    fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
+        self.end(partition)
+    }
     /// Requests the start and end offsets from the partition's leader, to confirm an out-of-range error. Blocks for at
     /// most a second. If this returns `None` (the default), the caller trusts the error without confirmation.
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {

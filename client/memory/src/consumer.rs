@@ -25,6 +25,7 @@ struct Position {
     reported_end: Option<i64>,
     /// Where the log ended at the last read.
     log_end: Option<i64>,
+    high_watermark: Option<i64>,
     log_identity: LogIdentity,
 }
 
@@ -44,6 +45,7 @@ impl Position {
             reached_end: None,
             reported_end: None,
             log_end: None,
+            high_watermark: None,
             log_identity: LogIdentity::default(),
         }
     }
@@ -92,6 +94,7 @@ impl Position {
             error.at(key.clone())
         })?;
         identity.truncations = Some(log.truncations().len());
+        self.high_watermark = Some(log.end_offset(Isolation::ReadUncommitted));
         Ok(read)
     }
 }
@@ -196,6 +199,10 @@ impl Consumer for MemoryConsumer {
 
     fn end(&self, partition: &TopicPartition) -> Option<i64> {
         self.assigned.get(partition)?.log_end
+    }
+
+    fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
+        self.assigned.get(partition)?.high_watermark
     }
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {

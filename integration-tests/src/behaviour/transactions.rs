@@ -89,6 +89,7 @@ pub fn open_transaction_blocks_read_committed(cluster: &dyn Cluster, names: &Tes
     reader.assign(&partition, StartOffset::Earliest)?;
     let (seen, end) = drain(&mut *reader, &partition)?;
     assert_eq!((texts(&seen), end), (vec!["before".to_owned()], 1));
+    assert_eq!(reader.high_watermark(&partition), Some(3));
     let (seen, end) = read_all(cluster, Isolation::ReadUncommitted, &partition)?;
     assert_eq!((seen.len(), end), (3, 3));
 

@@ -117,6 +117,10 @@ impl Consumer for BuggyConsumer {
         self.0.end(partition)
     }
 
+    fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
+        self.0.high_watermark(partition)
+    }
+
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.0.topic_id(partition)
     }

@@ -224,4 +224,8 @@ impl Consumer for NativeConsumer {
     fn end(&self, partition: &TopicPartition) -> Option<i64> {
         self.partitions.get(partition)?.log_end
     }
+
+    fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
+        self.partitions.get(partition)?.high_watermark
+    }
 }

@@ -94,6 +94,7 @@ pub(super) struct AssignedPartition {
     reported_end: Option<i64>,
     /// The end of the log under this isolation level, as of the last response.
     pub(super) log_end: Option<i64>,
+    pub(super) high_watermark: Option<i64>,
     corrupt_fetches: u32,
     /// Whether the buffered batches are followed by a corrupt one.
     is_corrupt: bool,
@@ -127,6 +128,7 @@ impl AssignedPartition {
             end: None,
             reported_end: None,
             log_end: None,
+            high_watermark: None,
             corrupt_fetches: 0,
             is_corrupt: false,
             failure: None,
@@ -329,6 +331,7 @@ impl AssignedPartition {
             _ => response.high_watermark,
         };
         self.log_end = Some(end);
+        self.high_watermark = Some(response.high_watermark);
         self.end = (next >= end && !self.is_corrupt).then_some(next);
         false
     }
