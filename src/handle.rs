@@ -8,6 +8,7 @@ use crate::{
     MetricsHandle,
     client::Progress,
     clock::Clock,
+    config::StreamsConfig,
     connect::status::Role,
     dsl::{store::Queryable, topology::Topology, window::Windowed},
     error::{Error, ErrorKind, Result},
@@ -32,7 +33,7 @@ pub(crate) struct Running {
     pub(crate) state: Arc<StateMachine>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) clock: Clock,
-    pub(crate) commit_interval: Duration,
+    pub(crate) config: Arc<StreamsConfig>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) controls: ThreadControls,
@@ -124,7 +125,7 @@ impl StreamsHandle {
             None if state.is_final() => Some("the application has been closed".into()),
             None => running
                 .state
-                .stuck_thread(running.clock.now().elapsed, running.commit_interval)
+                .stuck_thread(running.clock.now().elapsed, running.config.effective_commit_interval())
                 .map(|stall| stall.to_string()),
         }
     }
@@ -164,7 +165,7 @@ impl StreamsHandle {
     pub fn stall(&self) -> Option<Stall> {
         let running = self.0.get()?;
         let now = running.clock.now().elapsed;
-        let commits = running.state.stall(now, running.commit_interval);
+        let commits = running.state.stall(now, running.config.effective_commit_interval());
         Stall::of_instance(commits, &running.metrics, now).filter(|_| !self.state().is_final())
     }
 

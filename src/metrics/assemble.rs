@@ -12,7 +12,7 @@ use crate::{
     cluster::{TaskId, open_connections},
     connect::status::{Status, StatusKey},
     metrics::counters::Metrics,
-    task::task_name,
+    task::{task_name, waits::Wait},
 };
 
 impl MetricsHandle {
@@ -63,6 +63,14 @@ impl Metrics {
 
     pub(crate) fn blocked_tasks(&self) -> Vec<super::BlockedTask> {
         self.tasks().filter_map(|task| task.blocked).collect()
+    }
+
+    /// Returns what the results of each task wait for.
+    pub(crate) fn waits(&self) -> Vec<(TaskId, Wait)> {
+        let tasks = self.registry.threads().into_iter().flat_map(|(_, thread)| thread.tasks);
+        tasks
+            .flat_map(|(id, task)| task.waits.into_iter().map(move |wait| (id, wait)))
+            .collect()
     }
 
     /// Returns the longest time for which any task is currently paused, waiting for store flushes or compactions.

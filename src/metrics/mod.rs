@@ -18,6 +18,7 @@ mod report;
 pub(crate) mod stores;
 pub(crate) mod summary;
 pub(crate) mod thread;
+pub(crate) mod waits;
 
 pub use crate::cluster::UnreadablePartition;
 pub use crate::dsl::engine::{CallMetrics, DropReason, DroppedRecords};

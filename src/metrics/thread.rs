@@ -18,11 +18,15 @@ use crate::{
     cluster::{Consumer, TaskId, TopicPartition},
     config::StreamsConfig,
     dsl::engine::DroppedRecords,
-    task::{InputProgress, Task},
+    task::{
+        InputProgress, Task,
+        waits::{ThreadSample, Wait, WaitTracker},
+    },
 };
 
 /// The maximum age of the published metrics while the thread is making progress.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
+const WAIT_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The shared metrics of one stream thread.
 pub(crate) type ThreadCell = Arc<Mutex<ThreadSnapshot>>;
@@ -49,6 +53,7 @@ pub(crate) struct TaskSnapshot {
     pub(super) uncommitted_bytes: u64,
     pub(super) inputs: Vec<InputSnapshot>,
     pub(super) blocked: Option<super::BlockedTask>,
+    pub(super) waits: Vec<Wait>,
     pub(super) paused_for: Duration,
 }
 
@@ -141,6 +146,8 @@ impl TaskSnapshot {
 pub(crate) struct MetricsRecorder {
     cell: ThreadCell,
     next_publish_at: Duration,
+    next_wait_sample_at: Duration,
+    wait_trackers: BTreeMap<TaskId, WaitTracker>,
     poll_interval: Duration,
     commit_began: Duration,
     processed: u64,
@@ -162,6 +169,8 @@ impl MetricsRecorder {
         Self {
             cell,
             next_publish_at: Duration::ZERO,
+            next_wait_sample_at: Duration::ZERO,
+            wait_trackers: BTreeMap::new(),
             poll_interval: config.poll_interval,
             commit_began: Duration::ZERO,
             processed,
@@ -195,6 +204,30 @@ impl MetricsRecorder {
                 .and_then(|task| task.pause.duration(now.elapsed))
                 .unwrap_or_default();
             snapshot.tasks.insert(id, task_snapshot);
+        }
+    }
+
+    pub(crate) fn commits(&self) -> u64 {
+        lock(&self.cell).commits
+    }
+
+    /// Publishes what the results of `tasks` wait for, if a sample is due. Other tasks then report no wait.
+    pub(crate) fn publish_waits<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, thread: &ThreadSample<'_>) {
+        if thread.now < self.next_wait_sample_at {
+            return;
+        }
+        self.next_wait_sample_at = thread.now + WAIT_SAMPLE_INTERVAL;
+        // A sample may read a store, so it is taken without the lock.
+        let sample = |task: &Task| {
+            (
+                task.id(),
+                self.wait_trackers.entry(task.id()).or_default().sample(task, thread),
+            )
+        };
+        let mut waits: BTreeMap<_, _> = tasks.map(sample).collect();
+        self.wait_trackers.retain(|id, _| waits.contains_key(id));
+        for (id, task) in &mut lock(&self.cell).tasks {
+            task.waits = waits.remove(id).unwrap_or_default();
         }
     }
 

@@ -149,17 +149,14 @@ impl KafkaStreams {
         let queries = Arc::new(Queries::new(&blueprint, Some(progress.clone()), wall_ms));
         let (state, metrics) = (blueprint.state.clone(), blueprint.metrics.clone());
         let (process_id, connectors) = (blueprint.engine.process_id().to_owned(), blueprint.connectors.clone());
-        let (commit_interval, join_timeout) = (
-            blueprint.config.effective_commit_interval(),
-            join_timeout(&blueprint.config),
-        );
+        let (config, join_timeout) = (blueprint.config.clone(), join_timeout(&blueprint.config));
         let instance = Instance::start(blueprint, clock)?;
         handle.set(Running {
             connectors,
             state: state.clone(),
             metrics: metrics.clone(),
             clock,
-            commit_interval,
+            config,
             progress,
             queries,
             controls: instance.controls().clone(),

@@ -12,7 +12,7 @@ fn log() -> MutexGuard<'static, Vec<u8>> {
     LOG.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct LogCapture;
+pub(super) struct LogCapture;
 
 impl Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

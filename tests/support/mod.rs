@@ -203,12 +203,18 @@ pub fn corrupt(file: &Path) {
     file.write_all(&bytes).unwrap();
 }
 
-/// Enables the library's log for debugging, for example with `RUST_LOG=millstream=debug`.
+/// Enables the library's log for debugging, for example with `RUST_LOG=millstream=debug`. Also captures the lines that
+/// say what results wait for.
 pub fn init_logging() {
-    let filter = tracing_subscriber::EnvFilter::from_default_env();
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_test_writer()
+    use tracing_subscriber::{EnvFilter, filter::Targets, fmt::layer, prelude::*};
+    let waits = Targets::new().with_target("millstream::metrics::waits", tracing::Level::INFO);
+    let capture = layer()
+        .with_ansi(false)
+        .with_thread_names(true)
+        .with_writer(log::LogCapture);
+    tracing_subscriber::registry()
+        .with(layer().with_test_writer().with_filter(EnvFilter::from_default_env()))
+        .with(capture.with_filter(waits))
         .try_init()
         .ok();
 }

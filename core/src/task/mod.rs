@@ -41,6 +41,8 @@ mod task_impl;
 mod test_batch;
 mod time;
 mod timers;
+#[doc(hidden)]
+pub mod waits;
 
 pub use calls::held_records;
 pub use collector::TaskCollector;

@@ -1,6 +1,6 @@
 //! The record caches of tables. A flush writes the cached updates to the changelog and forwards them downstream.
 //! The runtime flushes one cache at a time, so that it can measure how much work each flush causes.
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
 use millstream_state::StoreIndex;
 
@@ -13,6 +13,7 @@ type Flush = Rc<dyn Fn(&TaskContext) -> ProcessResult>;
 #[derive(Clone)]
 pub struct TableCache {
     store: StoreIndex,
+    operator: Arc<str>,
     context: Rc<TaskContext>,
     flush: Flush,
     only_writes: bool,
@@ -28,6 +29,11 @@ impl TableCache {
     /// Returns the store that the cache belongs to.
     pub fn store(&self) -> StoreIndex {
         self.store
+    }
+
+    /// Returns the name of the operator that writes the table.
+    pub fn operator(&self) -> &Arc<str> {
+        &self.operator
     }
 
     /// Returns whether the updates go only to sinks, which makes them cheap to flush.
@@ -60,6 +66,7 @@ impl NodeScope<'_> {
     ) {
         let cache = TableCache {
             store,
+            operator: self.name.clone(),
             context: self.context.clone(),
             flush: Rc::new(f.clone()),
             only_writes: self.children_only_write(),

@@ -90,6 +90,6 @@ pub use self::{
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
     source::{SourceFactory, SourcePort},
     source_errors::SourceErrors,
-    time::{Clocks, Timing, grace::ExpiredResults, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
+    time::{Clocks, Timing, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
     versions::CompleteUntil,
 };

@@ -14,7 +14,7 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        NodeScope, ProcessError, ProcessResult, TaskContext,
+        Held, NodeScope, ProcessError, ProcessResult, TaskContext,
         backfill::TableRole,
         grace::Grace,
         time::{Clock, EmitPosition, HasTime, TimedOperator, Timing},
@@ -62,6 +62,10 @@ impl<W: WindowOperator> TimedOperator for W {
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let closed = self.closed_windows();
         closed.emit_until(cx, self.rows(), closed.last_closed_time(), cx.no_headers(), has_time)
+    }
+    fn held(&self) -> Option<Held> {
+        let (closed, (latest_row, _)) = (self.closed_windows(), self.stored_time_bounds());
+        (closed.emits_on_close && closed.emitted.next.get() <= latest_row).then_some(Held::OpenWindows)
     }
     fn next_due(&self) -> i64 {
         let closed = self.closed_windows();

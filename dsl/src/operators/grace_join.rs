@@ -13,7 +13,8 @@ use millstream_state::{RecordBuffer, StoreKind, Waited};
 
 use crate::{
     engine::{
-        DropReason, KeyReuse, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
+        DropReason, Held, KeyReuse, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
+        TaskContext,
         receiver::handle_downstream_error,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
@@ -211,6 +212,9 @@ impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
     }
     fn is_due(&self) -> bool {
         self.released_at.get() < self.clock.now()
+    }
+    fn held(&self) -> Option<Held> {
+        (self.buffer.earliest().ok()? < i64::MAX).then_some(Held::RecordsInJoinGrace)
     }
     fn next_due(&self) -> i64 {
         // If the store cannot be read, the join is due immediately, so that `emit_due` reports the error.

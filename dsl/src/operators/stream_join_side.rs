@@ -12,7 +12,7 @@ use millstream_state::{Headers, RowList, WindowList, WindowStore};
 
 use crate::{
     engine::{
-        BoxError, Children, DropReason, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
+        BoxError, Children, DropReason, Held, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
         TaskContext,
         grace::Grace,
         port,
@@ -457,6 +457,15 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for JoinSid
     }
     fn is_due(&self) -> bool {
         self.waiting.is_some() && self.time.open_until.get() < self.time.clock.now()
+    }
+    fn held(&self) -> Option<Held> {
+        if !self.plan.is_outer || self.next_due() == i64::MAX {
+            return None;
+        }
+        // A match does not raise `next_due`, so only the store knows whether a record is left.
+        let (from, mut rows) = (self.time.scan_from.get().to_be_bytes(), RowList::default());
+        self.waiting.as_ref()?.list(&from, 1, &mut rows).ok()?;
+        rows.iter().next().map(|_| Held::UnmatchedRecords)
     }
     fn next_due(&self) -> i64 {
         self.waiting

@@ -14,8 +14,8 @@ use millstream_state::{BufferTotals, Evicted, StoreKind, SuppressBuffer};
 
 use crate::{
     engine::{
-        Change, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver,
-        TaskContext,
+        Change, Held, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren,
+        TableReceiver, TaskContext,
         backfill::{BackfillSwitch, SwitchPosition, TableRole},
         table_port,
         time::{Clock, HasTime, TimedOperator, Timing},
@@ -191,6 +191,9 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
     }
     fn is_due(&self) -> bool {
         self.released_at.get() < self.clock.now()
+    }
+    fn held(&self) -> Option<Held> {
+        (self.buffer.totals().ok()?.records > 0).then_some(Held::SuppressedUpdates)
     }
     fn next_due(&self) -> i64 {
         // If the store cannot be read, the operator is due immediately, so that `emit_due` reports the error.

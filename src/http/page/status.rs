@@ -11,7 +11,7 @@ use crate::{
         reply::{ErrorResponse, json_text},
         service::Shared,
     },
-    metrics::{ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition},
+    metrics::{ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition, waits::explain},
     queries::rpc::authority,
 };
 
@@ -33,6 +33,8 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
     let blocked = registry.blocked_threads(uptime).into_iter();
     let blocked = blocked.map(|(thread, lasting)| json!({ "thread": thread, "seconds": lasting.as_secs() }));
     let dropped = report.dropped.iter().map(|(reason, count)| (reason.name(), count));
+    let waits = explain(running.metrics.waits(), &running.config, &queries.topology).into_iter();
+    let waits = waits.map(|wait| json!({ "for": wait.waits_for, "text": wait.text }));
     Ok(json!({
         "application": &*queries.application_id,
         "address": queries.address.as_ref().map(|(host, port)| authority(host, *port)),
@@ -41,6 +43,7 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "paused": handle.is_paused(),
         "wrong": handle.liveness_failure(),
         "stall": handle.stall().map(|stall| stall.to_string()),
+        "waits": waits.collect::<Value>(),
         "blocked": blocked.collect::<Value>(),
         "unreadable": report.unreadable.iter().map(unreadable).collect::<Value>(),
         "at_ms": report.at_ms,

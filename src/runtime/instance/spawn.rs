@@ -16,7 +16,7 @@ use crate::{
     dsl::engine::repeats::Repeats,
     error::{Error, ErrorKind, Result},
     log_throttle,
-    metrics::summary::Summary,
+    metrics::{summary::Summary, waits::WaitLog},
     runtime::{
         Next,
         connect::ConnectorRunner,
@@ -250,17 +250,17 @@ fn join_service(thread: JoinHandle<()>) {
     }
 }
 
-/// Logs a stall, if there is one. Checks at most once a second.
-fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
+/// Logs a stall, or else what results wait for. Checks at most once a second.
+fn log_delays(b: &Blueprint, waits: &mut WaitLog, now: Duration, check_at: &mut Duration) {
     if now < *check_at {
         return;
     }
     *check_at = now + Duration::from_secs(1);
     let commits = b.state.stall(now, b.config.effective_commit_interval());
-    if let Some(stall) = crate::runtime::Stall::of_instance(commits, &b.metrics, now)
-        && log_throttle::left_out(&stall.to_string()).is_some()
-    {
-        tracing::warn!("{stall}");
+    match crate::runtime::Stall::of_instance(commits, &b.metrics, now) {
+        Some(stall) if log_throttle::left_out(&stall.to_string()).is_some() => tracing::warn!("{stall}"),
+        Some(_) => {}
+        None => waits.step(&b.metrics, &b.config, &b.topology, now),
     }
 }
 
@@ -300,14 +300,14 @@ impl StreamThreads {
     /// Monitors the stream threads until all have ended.
     fn supervise(&mut self, warnings: &Repeats) {
         let b = self.assembly.blueprint.clone();
-        let mut check_at = Duration::ZERO;
+        let (mut check_at, mut waits) = (Duration::ZERO, WaitLog::default());
         let mut summary = Summary::new(&b.metrics, self.clock.now());
         let mut count = self.threads.len();
         // Without stream threads, the global thread runs until a stop is requested.
         while !self.threads.iter().all(JoinHandle::is_finished) || (self.threads.is_empty() && !b.stop.requested()) {
             b.clock.tick();
             let now = self.clock.now();
-            log_stall(&b, now.elapsed, &mut check_at);
+            log_delays(&b, &mut waits, now.elapsed, &mut check_at);
             summary.step(&b.metrics, b.state.state() == State::Running, now);
             warnings.log_due(now.elapsed);
             #[cfg(feature = "http")]

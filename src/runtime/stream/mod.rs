@@ -30,13 +30,13 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{ClusterError, Consumer, ErrorClass, GroupClient, TaskLists, codes::FENCED_MEMBER_EPOCH},
+    cluster::{ClusterError, Consumer, ErrorClass, GroupClient, Isolation, TaskLists, codes::FENCED_MEMBER_EPOCH},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     metrics::{counters, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
     state::StateError,
-    task::{Output, Task},
+    task::{Output, Task, waits::ThreadSample},
 };
 
 /// The time limit of a round during a commit. It is short, because the commit's next request waits for the round.
@@ -376,6 +376,16 @@ impl StreamThread {
         }
         if self.recorder.is_publish_due(now) {
             self.recorder.publish(self.tasks.active(), self.tasks.consumer(), now);
+            let thread = ThreadSample {
+                now: now.elapsed,
+                consumer: self.tasks.consumer(),
+                commits: self.recorder.commits(),
+                in_transaction: self.cx.config.exactly_once() && self.output.is_writing(),
+                reads_committed: self.cx.config.isolation() == Isolation::ReadCommitted,
+                closes_when_idle: self.cx.topology.event_time().idle_delay().is_some(),
+            };
+            let unpaused = self.tasks.running().filter(|_| !self.cx.stop.is_paused());
+            self.recorder.publish_waits(unpaused, &thread);
         }
     }
 

@@ -6,3 +6,4 @@ mod placement;
 mod rejections;
 mod retractions;
 mod skipped_rows;
+mod waits;

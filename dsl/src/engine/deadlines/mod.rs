@@ -18,7 +18,7 @@ use millstream_state::KeyValueStore;
 pub(crate) use gate::Gate;
 
 use super::{
-    ProcessError, ProcessResult, TableCache, TaskContext,
+    Held, ProcessError, ProcessResult, TableCache, TaskContext,
     calls::AsyncOperators,
     poll::AsyncOperator,
     time::{Clock, HasTime, TimedOperator},
@@ -182,6 +182,10 @@ impl TimedOperator for Expiry {
         });
         self.state.firing_at.set(outer);
         result
+    }
+    fn held(&self) -> Option<Held> {
+        // The due time is zero until the index is loaded.
+        (self.timer_keys.is_some() && (1..i64::MAX).contains(&self.next_due())).then_some(Held::Timers)
     }
     fn next_due(&self) -> i64 {
         self.due_time().filter(|_| !self.by_wall_clock).unwrap_or(i64::MAX)

@@ -6,6 +6,7 @@
 //! operator. In an *ordered* topology (`docs/ordered-repartition.md`), an operator can be *scheduled*. The *schedule*
 //! (`schedule.rs`) then advances its clock and emits its results, instead of the time hook.
 pub(crate) mod grace;
+pub(super) mod held;
 pub(super) mod saved;
 pub(crate) mod schedule;
 pub(super) mod stamp;
@@ -119,6 +120,10 @@ pub(crate) trait TimedOperator {
     fn next_due(&self) -> i64 {
         i64::MAX
     }
+    /// Returns what the operator holds until its clock advances. It is only reported, so a store error gives `None`.
+    fn held(&self) -> Option<held::Held> {
+        None
+    }
     /// Tells the operator that no more input will arrive before `time`. Its rows up to that time are then final, so it
     /// can scan its store to find [`next_due`](Self::next_due).
     fn assume_no_input_before(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
@@ -221,6 +226,7 @@ pub(crate) struct TimedNode {
     pub(crate) follows_idle_time: bool,
     /// The operator's index among the nodes of the topology.
     pub(crate) node: usize,
+    pub(crate) name: Arc<str>,
     /// The name of the clock in the offset metadata.
     pub(crate) id: String,
     pub(crate) span_ms: i64,

@@ -83,6 +83,14 @@ function* ofConnectors(app) {
   }
 }
 
+/** @type {(app: Application) => Generator<Finding>} A wait is not a fault, so it does not change the verdict. */
+function* ofWaits(app) {
+  for (const { address, status } of app.reporting) {
+    const place = app.instances.length > 1 ? ` on ${address}` : "";
+    for (const wait of status.waits ?? []) yield finding("run", `Results${place} wait for ${wait.for}`, wait.text);
+  }
+}
+
 /** @type {(app: Application, points: Point[]) => Generator<Finding>} */
 function* ofLastMinute(app, points) {
   const reasons = app.reporting.flatMap(({ status }) => Object.entries(status.dropped));
@@ -100,7 +108,7 @@ function* ofLastMinute(app, points) {
 
 /** @type {(app: Application, points: Point[]) => void} */
 export function showHealth(app, points) {
-  const all = [...ofInstances(app), ...ofTasks(app), ...ofConnectors(app), ...ofLastMinute(app, points)];
+  const all = [ofInstances, ofTasks, ofConnectors, ofLastMinute, ofWaits].flatMap((find) => [...find(app, points)]);
   const findings = Object.keys(VERDICTS).flatMap((severity) => all.filter((found) => found.severity === severity));
   const severity = findings[0]?.severity ?? "run";
   const running = app.instances.filter((instance) => condition(instance).severity === "run").length;
