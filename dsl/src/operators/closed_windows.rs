@@ -64,7 +64,14 @@ impl<W: WindowOperator> TimedOperator for W {
         closed.emit_until(cx, self.rows(), closed.last_closed_time(), cx.no_headers(), has_time)
     }
     fn held(&self) -> Option<Held> {
-        let (closed, (latest_row, _)) = (self.closed_windows(), self.stored_time_bounds());
+        let (closed, (stored_row, stored_until)) = (self.closed_windows(), self.stored_time_bounds());
+        // The store's time excludes the windows that are only in its record cache.
+        let newest = closed.clock.newest();
+        let latest_row = if newest > stored_until || stored_row < 0 {
+            newest
+        } else {
+            stored_row
+        };
         (closed.emits_on_close && closed.emitted.next.get() <= latest_row).then_some(Held::OpenWindows)
     }
     fn next_due(&self) -> i64 {

@@ -173,7 +173,7 @@ async fn operators_wait_for_later_input() {
 }
 
 #[tokio::test]
-async fn timers_wait_for_the_idle_delay() {
+async fn held_results_wait_for_the_idle_delay() {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::default().close_when_idle(seconds(1)));
     timer(&builder);
