@@ -11,7 +11,7 @@ mod tables;
 use clap::{Args, Subcommand};
 
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, built_program, cargo_for_faults, cargo_on_workspace, program_for_comparisons};
+use crate::run::{self, Result, built_program, cargo_on_workspace, program_for_comparisons};
 
 const WITH_KAFKA_STREAMS: &[Need] = &[
     Need::Compiler,
@@ -87,8 +87,8 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
         Some(Benchmark::Exact(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
-            // Both sides are the same program, so it can share the libraries of `simulate`.
-            run::run(&mut cargo_for_faults(&["exact"]))?;
+            // Both sides are the same program, so link-time optimisation would only slow down the build.
+            run::run(cargo_on_workspace("build").args(["--bin", "exact"]))?;
             run::run(built_program("exact").args(arguments))
         }
         Some(Benchmark::Failover(ForwardedArguments { arguments })) => {
