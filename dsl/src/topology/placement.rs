@@ -57,10 +57,10 @@ impl PlacedInput<'_> {
             .into_iter()
             .flat_map(|n| &nodes[n].stores);
         let users = stores.flat_map(|store| store_users(nodes, store)).collect();
-        let mut topics = topics_read(nodes, depth_first_upstream(nodes, users));
         // A foreign-key response returns to the partition of its subscription, however the key is encoded.
-        let is_response = |topic: &TopicRef| topic.name().to_lowercase().contains("-subscription-response-");
-        topics.retain(|topic| topic != self.topic && !is_response(topic));
+        let upstream = depth_first_upstream(nodes, users).into_iter();
+        let mut topics = topics_read(nodes, upstream.filter(|n| nodes[*n].role != Role::ForeignKeyResponses));
+        topics.retain(|topic| topic != self.topic);
         topics
     }
 }

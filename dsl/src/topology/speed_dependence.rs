@@ -19,7 +19,7 @@ impl TopologyWriter {
                 continue;
             };
             let (topic, mut operators) = (topic.name(), self.order_sensitive_operators_after(index));
-            let has_responses = topic.to_lowercase().contains("-subscription-response");
+            let has_responses = self.nodes[index].role == Role::ForeignKeyResponses;
             if has_responses && self.event_time.exact {
                 operators.extend(self.update_observers_after(index));
             }

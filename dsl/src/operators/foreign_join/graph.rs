@@ -18,6 +18,7 @@ use crate::{
         Builder, GraphNode, InternalTopic, Route, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
         keys::{self, Content, KeyFormat},
         manifest::{self, Settings},
+        node::Role,
     },
 };
 
@@ -294,6 +295,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             TimestampExtractor::Record,
         );
         writer.add_source(&names.response_source, SourceTopics::Internal(topic), None, source);
+        writer.set_role(&names.response_source, Role::ForeignKeyResponses);
     }
 
     /// Returns the partitioner that sends a response to the task of its primary row. It uses the user's partitioner if
