@@ -134,7 +134,7 @@ impl Core {
         let graph = topology.instantiate(environment, GRAPH_OPTIONS)?;
         if settings.wall_clock_ms == 0 {
             let today_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, whole_millis);
-            graph.context.exact_rules.earliest_now_ms.set(today_ms);
+            graph.context.earliest_now_ms.set(today_ms);
         }
         graph.set_emit_interval_ms(settings.emit_interval_ms);
         let topic_sources = Rc::new(TopicSources::new(graph.sources(), id)?);

@@ -37,6 +37,8 @@ pub struct TaskContext {
     /// In a warm start, output before this time is skipped. `None` once the task has passed the time. See `history.rs`.
     pub(super) output_cut_over: Cell<Option<i64>>,
     pub(crate) exact_rules: super::exact::ExactRules,
+    /// The default bound on timestamps counts from this time if the wall clock is earlier. That of a test driver starts in 1970.
+    pub(crate) earliest_now_ms: Cell<i64>,
     pub(crate) effects: Effects,
     /// Used by request and reply (`topology/requests.rs`). True if the current request has been replied to, or has
     /// reached a node that can lead to a reply later. If it stays false, an operator has dropped the request.
@@ -90,6 +92,7 @@ impl TaskContext {
             restore_time_limit: Cell::new(None),
             output_cut_over: Cell::new(None),
             exact_rules: Default::default(),
+            earliest_now_ms: Cell::new(0),
             effects: Effects::default(),
             request_continues: Cell::new(false),
             poll: super::poll::PollState::default(),

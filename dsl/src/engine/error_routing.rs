@@ -178,6 +178,11 @@ impl TaskContext {
         if is_serde_unavailable(&error) {
             return Err(error);
         }
+        if reason != DropReason::Processing && self.exact_rules.table_update_nodes.contains(&error.node) {
+            return Err(error.unskippable(
+                "the table downstream would stay wrong: correct the serde, raise the size limit, or filter out such rows earlier",
+            ));
+        }
         let topic = self.topic();
         let source = self.record.source_for_errors().unwrap_or_default();
         let context = ErrorContext {

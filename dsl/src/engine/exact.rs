@@ -1,16 +1,16 @@
 //! The rules of an exact topology that can be applied only while it runs.
-use std::{cell::Cell, sync::Arc};
+use std::sync::Arc;
 
 use super::{HandlerState, ProcessError, ProcessErrorKind};
 
 /// By default no rule applies.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ExactRules {
-    pub(crate) bounds_timestamps: bool,
-    /// The default bound counts from this time if the wall clock is earlier. The clock of a test driver starts in 1970.
-    pub(crate) earliest_now_ms: Cell<i64>,
+    pub(crate) is_exact: bool,
     pub(crate) refuses_wall_clock: bool,
     pub(crate) refuses_punctuations: bool,
+    /// The nodes that write, read or store the updates that one part of a table operator sends to another.
+    pub(crate) table_update_nodes: Vec<Arc<str>>,
 }
 
 /// Returns an error that no handler can skip, because the program is at fault and not the record.

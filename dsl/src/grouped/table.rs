@@ -16,7 +16,10 @@ use crate::{
     serde::{GroupedChange, GroupedChangeSerde, I64Serde, SharedSerde},
     stream::{Named, SinkOptions, TimestampExtractor, sink_factory, source_factory},
     table::{KTable, emitted::EmittedPlan, view::StoredView},
-    topology::{BuilderRef, GraphId, GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter, UpgradeFrom},
+    topology::{
+        BuilderRef, GraphId, GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter, UpgradeFrom,
+        node::Role,
+    },
 };
 
 use super::operator_node::operator_node;
@@ -523,6 +526,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             writer.partitioned_by(source, &key);
             let read = source_factory(key, value, TimestampExtractor::Record);
             writer.add_source(source, SourceTopics::Internal(topic.clone()), None, read);
+            writer.set_role(source, Role::TableUpdates);
         };
         let node = self
             .builder

@@ -52,7 +52,7 @@ impl<K, V> Consumed<K, V> {
         Arc::new(
             move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
                 let (name, inner) = (scope.name().clone(), source.instantiate(scope)?);
-                if own_limit_ms.is_none() && !scope.context().exact_rules.bounds_timestamps {
+                if own_limit_ms.is_none() && !scope.context().exact_rules.is_exact {
                     return Ok(inner);
                 }
                 Ok(Rc::new(WrappedSource(MaxAheadSource {
@@ -121,11 +121,7 @@ impl SourceWrapper for MaxAheadSource {
 
 impl MaxAheadSource {
     fn now_ms(&self, cx: &TaskContext) -> i64 {
-        let earliest = if self.is_default {
-            cx.exact_rules.earliest_now_ms.get()
-        } else {
-            0
-        };
+        let earliest = if self.is_default { cx.earliest_now_ms.get() } else { 0 };
         cx.real_time_ms().max(earliest)
     }
 

@@ -189,10 +189,7 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     let has_event_time_settings = data.event_time != super::EventTime::default();
     context.time.has_event_time_settings.set(has_event_time_settings);
     context.time.emits_promptly.set(has_event_time_settings);
-    let refuses = |risk| data.event_time.exact && !data.accepted.contains(&risk);
-    context.exact_rules.bounds_timestamps = data.event_time.exact;
-    context.exact_rules.refuses_wall_clock = refuses(super::Risk::WallClock);
-    context.exact_rules.refuses_punctuations = refuses(super::Risk::Punctuation);
+    context.exact_rules = data.analysis.exact_rules.clone();
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);
     context.poll.delayed_nodes = super::holding::delayed_nodes(&data.nodes);

@@ -178,6 +178,8 @@ pub(crate) enum Role {
     CustomPartitioner,
     /// The source of the topic that `Consumed::repartition` adds.
     InputRepartition,
+    /// The source of the topic of a table's `group_by` or `top_n`, or of the subscriptions of a foreign-key join.
+    TableUpdates,
     /// The source of the responses of a foreign-key join.
     ForeignKeyResponses,
     /// A repartition sink that hashes keys with several encodings, and writes them with the serde that has read them.

@@ -195,6 +195,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         );
         let source = source_factory(nullable, shared(SubscriptionSerde), TimestampExtractor::Record);
         writer.add_source(&names.registration_source, SourceTopics::Internal(topic), None, source);
+        writer.set_role(&names.registration_source, Role::TableUpdates);
     }
 
     fn write_responders(self: &Arc<Self>, writer: &mut TopologyWriter, route: Option<Arc<Route>>) {

@@ -22,6 +22,7 @@ use crate::{
         GraphNode, TopologyWriter,
         keys::EmbeddedKey,
         manifest::{Kind, Setting, Settings},
+        node::Role,
     },
 };
 
@@ -87,6 +88,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let lists: Arc<str> = format!("{name}-lists").into();
             let merge = merge::operator(planned.plan.clone(), lists.clone(), n, N::IS_FLOAT, send_old.get());
             writer.add_processor(name, parents, merge);
+            parents
+                .iter()
+                .for_each(|source| writer.set_role(source, Role::TableUpdates));
             writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             let scores = if N::IS_FLOAT { "float" } else { "integer" };
             let settings = Settings::of(Kind::Ranking)

@@ -2,6 +2,7 @@
 pub(super) mod changelog_order;
 mod clocks;
 pub(super) mod deadlines;
+mod exact_rules;
 mod hazards;
 pub(super) mod keyed_inputs;
 pub(super) mod ordering;
@@ -17,10 +18,11 @@ use super::{
     node::{Node, Role, async_settings},
     time_flow::TimeFlow,
 };
-use crate::engine::mutants::is_injected;
+use crate::engine::{exact::ExactRules, mutants::is_injected};
 
 /// The results that all tasks of a topology share.
 pub(crate) struct Analysis {
+    pub(super) exact_rules: ExactRules,
     time: TimeFlow,
     order: OrderPlan,
     clocks: clocks::ClockPlan,
@@ -50,6 +52,7 @@ impl Analysis {
             _ => None,
         };
         Self {
+            exact_rules: exact_rules::plan(writer),
             time,
             order,
             clocks,
