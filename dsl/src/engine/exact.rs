@@ -1,7 +1,7 @@
 //! The rules of an exact topology that can be applied only while it runs.
 use std::sync::Arc;
 
-use super::{HandlerState, ProcessError, ProcessErrorKind};
+use super::{HandlerState, ProcessError, ProcessErrorKind, ProcessResult};
 
 /// By default no rule applies.
 #[derive(Clone, Default)]
@@ -11,6 +11,25 @@ pub(crate) struct ExactRules {
     pub(crate) refuses_punctuations: bool,
     /// The nodes that write, read or store the updates that one part of a table operator sends to another.
     pub(crate) table_update_nodes: Vec<Arc<str>>,
+    pub(crate) refused_topics: Vec<RefusedTopic>,
+}
+
+/// A topic that a call of `to_dynamic` must not choose.
+#[derive(Clone)]
+pub(crate) struct RefusedTopic {
+    pub(crate) sink: Arc<str>,
+    pub(crate) topic: Arc<str>,
+    pub(crate) message: String,
+}
+
+impl ExactRules {
+    pub(crate) fn check_dynamic_topic(&self, sink: &Arc<str>, topic: &str) -> ProcessResult {
+        let refused = self
+            .refused_topics
+            .iter()
+            .find(|refused| *refused.topic == *topic && refused.sink == *sink);
+        refused.map_or(Ok(()), |refused| Err(rejection(sink, refused.message.clone())))
+    }
 }
 
 /// Returns an error that no handler can skip, because the program is at fault and not the record.

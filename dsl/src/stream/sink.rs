@@ -167,7 +167,9 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
                     cx,
                 };
                 let topic = cx.try_call(&self.name, || f(&outgoing));
-                Some(topic.map_err(ProcessError::in_sink)?)
+                let topic = topic.map_err(ProcessError::in_sink)?;
+                cx.exact_rules.check_dynamic_topic(&self.name, &topic)?;
+                Some(topic)
             }
         };
         let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);

@@ -21,7 +21,7 @@ pub enum Risk {
     IntermediateResults,
     /// A stream-time punctuation follows the records of its own task, and starts again with that task.
     Punctuation,
-    /// Several calls of `to` write one topic, so the records of a key can arrive in any order.
+    /// Several tasks write the records of one key to a topic, so they can arrive in any order.
     OutputOrder,
     /// A store loses rows, because it has no changelog or evicts them.
     LostState,

@@ -2,12 +2,12 @@
 use crate::{
     engine::exact::ExactRules,
     topology::{
-        Risk, TopologyWriter,
+        OrderPlan, Risk, TopologyWriter,
         node::{Role, parents},
     },
 };
 
-pub(super) fn plan(writer: &TopologyWriter) -> ExactRules {
+pub(super) fn plan(writer: &TopologyWriter, order: &OrderPlan) -> ExactRules {
     if !writer.event_time.exact {
         return ExactRules::default();
     }
@@ -18,6 +18,7 @@ pub(super) fn plan(writer: &TopologyWriter) -> ExactRules {
         is_exact: true,
         refuses_wall_clock: refuses(Risk::WallClock),
         refuses_punctuations: refuses(Risk::Punctuation),
+        refused_topics: super::outputs::refused_topics(writer, order),
         table_update_nodes: with_neighbours.map(|n| nodes[n].name.clone()).collect(),
     }
 }

@@ -1,12 +1,12 @@
 //! Finds the settings, stores, inputs and outputs that can give a wrong result although all records are in order.
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use millstream_state::StoreKind;
 
 use crate::topology::{
     Hazard, OrderPlan, Risk, StoreBuilder, TopicRef, TopologyWriter,
     manifest::Kind,
-    node::{Node, Role, ancestors, is_foreign_key_topic, is_internal, reachable, store_owner, timing, with_upstream},
+    node::{Node, Role, is_internal, reachable, store_owner, timing, with_upstream},
 };
 
 pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
@@ -38,7 +38,7 @@ pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
                 .iter()
                 .filter_map(|topic| own_output(writer, order, node, topic)),
         );
-        found.extend(unordered_output(writer, order, index));
+        found.extend(super::outputs::unordered(writer, order, index));
     }
     found
 }
@@ -140,47 +140,4 @@ fn own_output(writer: &TopologyWriter, order: &OrderPlan, source: &Node, topic: 
         return None;
     };
     Some(Hazard::new(&source.name, text).unless_accepted(Risk::Feedback))
-}
-
-/// Checks whether records reach the topic of a sink from inputs that do not wait for each other.
-fn unordered_output(writer: &TopologyWriter, order: &OrderPlan, sink: usize) -> Option<Hazard> {
-    let nodes = &writer.nodes;
-    let has_replies = |topic: &TopicRef| {
-        writer
-            .requests
-            .iter()
-            .any(|source| source.reply_topics.contains(topic.name()))
-    };
-    let topic = nodes[sink]
-        .sink_topic()
-        .filter(|topic| !is_internal(topic) && !has_replies(topic))?;
-    // The lane of each input, or its node if it needs no lane. A foreign-key join defines only its final table.
-    let inputs = |sink: usize| {
-        let sources = ancestors(nodes, sink)
-            .into_iter()
-            .filter_map(|n| Some((n, nodes[n].source_topics().pop()?)));
-        let sources = sources.filter(|(_, topic)| !is_foreign_key_topic(topic));
-        BTreeSet::from_iter(sources.map(|(n, topic)| order.lane_of(&topic).ok_or(n)))
-    };
-    let first = nodes
-        .iter()
-        .position(|node| node.sink_topic().as_ref() == Some(&topic))?;
-    let (risk, cause) = if inputs(sink).len() > 1 {
-        (
-            Risk::Feedback,
-            "an input meets records derived from itself; call repartition() on the direct branch",
-        )
-    } else if inputs(first) != inputs(sink) {
-        (
-            Risk::OutputOrder,
-            "an earlier `to` writes it from other tasks; use `first.merge(&second).to(..)`",
-        )
-    } else {
-        return None;
-    };
-    let text = format!(
-        "the records of a key can reach the topic {} in any order, because {cause}",
-        topic.name()
-    );
-    Some(Hazard::if_exact(&nodes[sink].name, text).unless_accepted(risk))
 }

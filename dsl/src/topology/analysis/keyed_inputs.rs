@@ -1,11 +1,12 @@
-//! Finds the operators that keep state by key and read several topics, which must therefore be co-partitioned.
+//! Finds the operators that keep state or order by key and read several topics, which must therefore be co-partitioned.
 //!
 //! Joins declare their co-partitioned topics to the streams group. Other operators cannot do that, because an existing
 //! group rejects a member that declares additional requirements. Their topics are checked at start-up instead.
 use std::collections::BTreeSet;
 
+use super::outputs::{is_output, same_topic};
 use crate::topology::{
-    InternalTopic, TopicRef, TopologyWriter,
+    InternalTopic, Risk, TopicRef, TopologyWriter,
     node::{Role, ancestors, operator_parts, store_owner, store_users, topics_read},
 };
 
@@ -20,6 +21,24 @@ pub struct KeyedInputs {
     /// Whether different partition counts are an error. False for `deduplicate`, and for operators that also exist in
     /// Kafka Streams, because Kafka Streams accepts any partition counts for them.
     pub is_required: bool,
+    /// Whether it is a sink of an exact topology.
+    is_sink: bool,
+}
+
+#[doc(hidden)]
+impl KeyedInputs {
+    /// Describes the problem and its fix. `counts` lists the partition counts.
+    pub fn mismatch(&self, counts: &str) -> String {
+        let problem =
+            format!("its topics differ in their number of partitions ({counts}), so equal keys reach different tasks");
+        let operator = &self.operator;
+        match self.is_sink {
+            true => Risk::OutputOrder.offer(&format!(
+                "{operator} must write the records of a key in order, but {problem}; call repartition() on the merged stream"
+            )),
+            false => format!("{operator} keeps state by key, but {problem}; call repartition() before it"),
+        }
+    }
 }
 
 pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
@@ -42,6 +61,21 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
                 topics,
                 changelog: store.define().changelog,
                 is_required,
+                is_sink: false,
+            });
+        }
+    }
+    let orders_output = writer.event_time.exact && !writer.accepted.contains(&Risk::OutputOrder);
+    for sink in (0..nodes.len()).filter(|n| orders_output && is_output(writer, &nodes[*n])) {
+        let upstream = same_topic(nodes, sink).flat_map(|n| ancestors(nodes, n));
+        let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
+        if topics.len() > 1 && !found.iter().any(|known| known.topics == topics) {
+            found.push(KeyedInputs {
+                operator: writer.name_with_location(sink),
+                topics,
+                changelog: None,
+                is_required: false,
+                is_sink: true,
             });
         }
     }

@@ -6,6 +6,7 @@ mod exact_rules;
 mod hazards;
 pub(super) mod keyed_inputs;
 pub(super) mod ordering;
+mod outputs;
 pub(super) mod routes;
 pub(super) mod time_dependence;
 pub(super) mod time_flow;
@@ -52,7 +53,7 @@ impl Analysis {
             _ => None,
         };
         Self {
-            exact_rules: exact_rules::plan(writer),
+            exact_rules: exact_rules::plan(writer, &order),
             time,
             order,
             clocks,

@@ -68,12 +68,7 @@ pub(super) fn check_keyed_inputs(cx: Context<'_>, plan: &mut Plan) -> Known {
             .iter()
             .map(|(name, count)| format!("{name} has {count}"))
             .collect();
-        let message = format!(
-            "{} keeps state by key, but its topics differ in their number of partitions ({}), so equal keys reach \
-             different tasks; call repartition() before it",
-            keyed.operator,
-            list.join(", ")
-        );
+        let message = keyed.mismatch(&list.join(", "));
         let changelog = keyed.changelog.as_ref().map(|topic| topic.full_name(application_id));
         match keyed.is_required && !cx.facts.has_records(changelog.as_ref())? {
             true => plan
