@@ -304,7 +304,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let key = builder.resolve_serde(&names.merge, joined.key.as_ref(), this.key_serde.as_ref());
         let value = builder.resolve_serde(&names.merge, joined.value.as_ref(), this.value_serde.as_ref());
         let other_value = builder.resolve_serde(&names.merge, joined.other_value.as_ref(), other.value_serde.as_ref());
-        builder.check_grace_is_stated(&names.merge, windows.states_grace.0);
+        builder.check_join_windows(&names.merge, windows, kind.left_outer);
         builder.check_not_always_null(&names.merge, Some(&key));
         builder.check_not_always_null(&names.merge, Some(&value));
         builder.check_not_always_null(&names.merge, Some(&other_value));

@@ -559,12 +559,18 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// # Errors
     /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
+    #[track_caller]
     pub fn store<S: Handle>(&self, name: &str) -> Result<S, BoxError> {
         let fail = |message: String| self.node.error(ProcessErrorKind::StoreNotConnected, message);
         let access = self.node.stores.iter().find(|s| *s.name == *name);
         let Some(access) = access else {
             return Err(fail(format!("the processor is not connected to a store {name}")).into());
         };
+        if self.cx.exact_rules.refused_stores.contains(&access.name) {
+            let text = "only a join waits for the versions of a global table; pass the row to the processor with `left_join_global`";
+            let message = CallSite::caller().append_location(Risk::UnversionedGlobalTable.offer(text));
+            return Err(ForwardError::new(rejection(&self.node.name, message)).into());
+        }
         S::open(access).map_err(|message| fail(format!("store {name}: {message}")).into())
     }
 }

@@ -378,6 +378,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// # Errors
     /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
+    #[track_caller]
     pub fn store<S: crate::store::Handle>(&self, name: &str) -> Result<S, BoxError> {
         self.0.store(name)
     }

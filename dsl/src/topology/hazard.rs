@@ -2,7 +2,7 @@
 use std::{any::type_name, sync::Arc};
 
 use super::{BuildError, Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind};
-use crate::serde::SharedSerde;
+use crate::{serde::SharedSerde, window::JoinWindows};
 
 /// One place where results can differ from those of the sequential program.
 #[derive(Clone)]
@@ -96,6 +96,17 @@ impl Builder {
             .any(|known| known.site == hazard.site && known.text == hazard.text)
         {
             self.hazards.push(hazard);
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn check_join_windows(&mut self, name: &Arc<str>, windows: JoinWindows, emits_unmatched: bool) {
+        if windows.emits_on_arrival && emits_unmatched {
+            let text = "with `JoinWindows::legacy`, it emits a record as unmatched although its match may follow; use \
+                        `JoinWindows::of(..).grace(seconds(10))`";
+            self.hazards.push(Hazard::if_exact(name, text));
+        } else {
+            self.check_grace_is_stated(name, windows.states_grace.0);
         }
     }
 

@@ -27,6 +27,8 @@ pub enum Risk {
     LostState,
     /// An operator does not get the history of a warm start.
     MissingHistory,
+    /// Results are right only if a custom partitioner keeps each key in one partition, which is that of the joined topics.
+    CustomPartitioner,
 }
 
 impl Risk {

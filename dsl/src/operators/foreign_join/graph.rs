@@ -15,7 +15,7 @@ use crate::{
         getter::{View, key_value},
     },
     topology::{
-        Builder, GraphNode, InternalTopic, Route, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
+        Builder, GraphNode, Hazard, InternalTopic, Risk, Route, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
         keys::{self, Content, KeyFormat},
         manifest::{self, Settings},
         node::Role,
@@ -111,6 +111,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         let sources_with = |sources: &BTreeSet<Arc<str>>, source: &Arc<str>| -> Vec<Arc<str>> {
             sources.iter().chain([source]).cloned().collect()
         };
+        if self.joined.partitioner.is_some() || self.joined.other_partitioner.is_some() {
+            let text = "it misses rows unless its partitioners equal those of its tables; remove `.partitioner(..)` and `.other_partitioner(..)`";
+            let hazard = Hazard::if_exact(&names.result, text);
+            writer.hazards.push(hazard.unless_accepted(Risk::CustomPartitioner));
+        }
         self.write_subscribe(writer);
         writer.copartition(&sources_with(foreign, &names.registration_source));
         // A response normally goes to the partition that is recorded in its subscription. If the primary table is

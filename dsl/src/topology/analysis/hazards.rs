@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use crate::topology::{
     Hazard, OrderPlan, Risk, StoreBuilder, TopicRef, TopologyWriter,
     manifest::Kind,
-    node::{Node, Role, is_internal, reachable, store_owner, timing, with_upstream},
+    node::{Node, Role, descendants, is_internal, reachable, store_owner, timing, with_upstream},
 };
 
 pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
@@ -39,6 +39,7 @@ pub(super) fn find(writer: &TopologyWriter, order: &OrderPlan) -> Vec<Hazard> {
                 .filter_map(|topic| own_output(writer, order, node, topic)),
         );
         found.extend(super::outputs::unordered(writer, order, index));
+        found.extend(custom_partitioner(writer, index));
     }
     found
 }
@@ -140,4 +141,13 @@ fn own_output(writer: &TopologyWriter, order: &OrderPlan, source: &Node, topic: 
         return None;
     };
     Some(Hazard::new(&source.name, text).unless_accepted(Risk::Feedback))
+}
+
+/// Checks whether state or the order of output depends on a custom partitioner.
+fn custom_partitioner(writer: &TopologyWriter, source: usize) -> Option<Hazard> {
+    let nodes = &writer.nodes;
+    let needs_whole_keys = |n: &usize| nodes[*n].has_state() || super::outputs::is_output(writer, &nodes[*n]);
+    let text = "its partitioner may split the records of a key, or separate them from the rows that they join; remove `.partitioner(..)`";
+    (nodes[source].role == Role::CustomPartitioner && descendants(nodes, source).iter().any(needs_whole_keys))
+        .then(|| Hazard::if_exact(&nodes[source].name, text).unless_accepted(Risk::CustomPartitioner))
 }
