@@ -190,6 +190,11 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     context.time.has_event_time_settings.set(has_event_time_settings);
     context.time.emits_promptly.set(has_event_time_settings);
     context.exact_rules = data.analysis.exact_rules.clone();
+    if data.event_time.exact {
+        let stores = members.iter().flat_map(|n| &data.nodes[*n].stores);
+        let versioned = stores.filter_map(|store| context.state().versioned(store));
+        versioned.for_each(|store| store.keep_tombstones());
+    }
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);
     context.poll.delayed_nodes = super::holding::delayed_nodes(&data.nodes);

@@ -83,6 +83,7 @@ pub struct VersionedStore {
     retention: Retention,
     reclaimed: RefCell<ReclaimProgress>,
     row: Cell<Vec<u8>>,
+    keeps_tombstones: Cell<bool>,
 }
 
 /// The progress of reclaiming deletion markers. Discarding uncommitted writes brings markers back, so it is then reset.
@@ -102,6 +103,7 @@ impl VersionedStore {
             retention,
             reclaimed: RefCell::default(),
             row: Cell::default(),
+            keeps_tombstones: Cell::new(false),
         }
     }
 
@@ -115,12 +117,31 @@ impl VersionedStore {
         &self.core.spec.name
     }
 
+    /// Makes a tombstone a version even if it replaces the newest one. In Kafka Streams both can vanish, and an older
+    /// update then revives the key.
+    #[doc(hidden)]
+    pub fn keep_tombstones(&self) {
+        self.keeps_tombstones.set(true);
+    }
+
     /// Adds a version, and returns the time at which its validity ends. As in Kafka Streams, the result is -1 if the
     /// version is the newest, and `i64::MIN` if the version is too old to keep.
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<i64> {
+        // The first tombstone removes the version, and the second stays. Both are logged, so restoration needs no setting.
+        if value.is_none()
+            && self.keeps_tombstones.get()
+            && self.get(key)?.is_some_and(|row| row.valid_from == timestamp)
+        {
+            self.put_once(key, None, timestamp, context)?;
+        }
+        self.put_once(key, value, timestamp, context)
+    }
+
+    #[inline]
+    fn put_once(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<i64> {
         self.core.check_writable()?;
         if self.core.needs_admission(key, value, context) {
             self.core.admit(key, value, timestamp, context.headers())?;
