@@ -66,6 +66,7 @@ pub(crate) struct Warnings {
     /// Whether to warn about jumps, which matter only if some operator of the topology depends on time.
     pub(crate) reports_jumps: Cell<bool>,
     drops: RefCell<Vec<DropWarning>>,
+    expired_lookups: RefCell<Throttle>,
     jumps: RefCell<Throttle>,
     last_jump: RefCell<Option<(i64, InputPosition)>>,
 }
@@ -133,6 +134,24 @@ impl TaskContext {
         });
         drop(drops);
         self.report_drops(self.real_time_ms());
+    }
+
+    /// In an exact topology, counts a record as late if it has found nothing in a time range that has expired from `store`.
+    #[cold]
+    pub(crate) fn count_expired_lookup(&self, store: &str) {
+        if !self.exact_rules.is_exact {
+            return;
+        }
+        self.count_dropped_as(DropReason::Late);
+        if let Some(count) = self.warnings.expired_lookups.borrow_mut().add(self.real_time_ms()) {
+            let message = "late records were processed without the rows of their time, which have expired, so duplicates may \
+                           pass and joins may miss rows; raise max_delay for deduplicate, or the retention of the versioned table";
+            repeats::warn_times(
+                count,
+                message,
+                format!("task {}, store {store}, {}", self.task_id(), self.position()),
+            );
+        }
     }
 
     /// Logs the counts that are due at `now`.

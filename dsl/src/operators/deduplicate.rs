@@ -65,7 +65,10 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
             Some((_, original)) if key.is_empty() || key != original => return Ok(()),
             Some(_) => {}
             None => {
-                forwarded_ids.put(&id, Some(&key), time)?;
+                // The store itself counts a record that it rejects.
+                if forwarded_ids.put(&id, Some(&key), time)? {
+                    forwarded_ids.check_retention(from);
+                }
             }
         }
         Ok(ctx.forward(record)?)
@@ -137,6 +140,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Drops a record if one with the same ID was forwarded at most `within` before or after it. Use this for sources
     /// that redeliver records, such as connectors to message queues. A duplicate must have the key of the original,
     /// or be in its partition. Duplicates that arrive more than `within` late may be missed. Records with a null ID pass.
+    /// An exact topology adds `max_delay` to that limit, and counts the records that pass beyond it as late.
     ///
     /// If the key may have changed, the stream is repartitioned, and IDs are stored on both sides of the topic. Call
     /// [`repartition`](Self::repartition) first to store them once. `build()` omits the repartition and warns if a type

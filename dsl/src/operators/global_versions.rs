@@ -9,7 +9,7 @@ use millstream_state::{Headers, StoreBackend, StoreKind};
 
 use super::table_source::TopicTable;
 use crate::{
-    engine::{NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext},
+    engine::{DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext},
     options::Materialized,
     stream::{Consumed, StreamsBuilder, TimestampExtractor},
     table::GlobalKTable,
@@ -157,6 +157,9 @@ impl SourcePort for EffectiveTimeSource<Rc<dyn SourcePort>> {
             .complete_until()
             .filter(|until| (0..=*until).contains(&effective))
         {
+            if cx.exact_rules.is_exact {
+                cx.count_dropped_as(DropReason::Late);
+            }
             tracing::warn!(
                 topic = cx.topic().as_deref(),
                 partition = cx.partition(),

@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{Children, ProcessResult, Receiver, Record, TaskContext, port},
+    engine::{Children, DropReason, ProcessResult, Receiver, Record, TaskContext, port},
     serde::SharedSerde,
     stream::{
         KStream, Partitioner, Repartitioned, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory,
@@ -16,6 +16,7 @@ use crate::{
 
 /// Drops records with a null key, which have no partition. As in Kafka Streams, they are not counted as dropped.
 struct KeyFilter<K, V> {
+    name: Arc<str>,
     key: SharedSerde<K>,
     drop_null_keys: bool,
     children: Children<K, V>,
@@ -23,6 +24,9 @@ struct KeyFilter<K, V> {
 impl<K, V> Receiver<K, V> for KeyFilter<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if self.drop_null_keys && self.key.is_null(record.key) {
+            if cx.exact_rules.is_exact {
+                cx.drop_record(&self.name, DropReason::Null);
+            }
             return Ok(());
         }
         self.children.forward(cx, record)
@@ -141,6 +145,7 @@ fn write_topic<K: 'static, V: 'static>(
         let drop_null_keys = !writer.kept_null_keys.contains(source);
         let filter = factory(move |scope| {
             Ok(port(KeyFilter::<K, V> {
+                name: scope.name().clone(),
                 key: key.clone(),
                 drop_null_keys,
                 children: scope.children()?,
@@ -382,6 +387,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 .borrow_mut()
                 .invalid_argument(&name, "a topic must have at least one partition");
         }
-        repartition(self, &name, repartitioned, false)
+        let stream = repartition(self, &name, repartitioned, false);
+        let mut builder = self.builder.borrow_mut();
+        // Several rejections advise this call, so it must not lose records.
+        if builder.event_time.exact {
+            builder.kept_null_keys.push(stream.name.clone());
+        }
+        stream
     }
 }

@@ -181,8 +181,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self.extractor = extractor;
         self
     }
-    /// Takes event time from the value, in milliseconds since the epoch. A negative result drops the record. This is
-    /// short for [`timestamps`](Self::timestamps) with a custom extractor.
+    /// Takes event time from the value, in milliseconds since the epoch. A negative result drops the record, or in an
+    /// exact topology passes it to the handler. This is short for [`timestamps`](Self::timestamps) with a custom extractor.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

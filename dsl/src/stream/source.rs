@@ -119,6 +119,26 @@ impl<K, V> Source<K, V> {
         ProcessError::new(ProcessErrorKind::Deserialization, &self.name, message)
     }
 
+    /// Drops a record with a negative time. In an exact topology, the handler decides if a function has returned it.
+    #[cold]
+    fn invalid_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
+        let is_custom = matches!(self.extractor, TimestampExtractor::Custom(_));
+        if is_custom && cx.exact_rules.is_exact && cx.restore_time_limit.get().is_none() {
+            let message = "the event time is negative; correct the producer or the extractor, or add \
+                           `.on_error(LogAndContinue)` to the Consumed of the topic";
+            let error = ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
+            return cx.deserialization_failed(error, raw, headers);
+        }
+        tracing::warn!(
+            topic = cx.topic().as_deref(),
+            partition = cx.partition(),
+            offset = raw.offset,
+            "record without a valid timestamp dropped"
+        );
+        cx.drop_record(&self.name, DropReason::InvalidTimestamp);
+        Ok(())
+    }
+
     fn read(
         &self,
         raw: &RawRecord<'_>,
@@ -223,14 +243,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             return cx.deserialization_failed(self.nothing_decoded_error(), raw, headers);
         };
         if timestamp < 0 {
-            tracing::warn!(
-                topic = cx.topic().as_deref(),
-                partition = cx.partition(),
-                offset = raw.offset,
-                "record without a valid timestamp dropped"
-            );
-            cx.drop_record(&self.name, DropReason::InvalidTimestamp);
-            return Ok(());
+            return self.invalid_timestamp(cx, raw, headers);
         }
         if timestamp - crate::engine::warnings::MIN_JUMP_MS > cx.stream_time() {
             cx.note_jump(&self.name, timestamp, raw.timestamp);

@@ -28,11 +28,13 @@ pub enum TimestampExtractor<K, V> {
     PartitionTime,
     /// The wall-clock time. Kafka Streams: `WallclockTimestampExtractor`.
     WallClock,
-    /// A custom function of the record. A negative result drops the record.
+    /// A custom function of the record. A negative result drops the record, or in an exact topology
+    /// passes it to the handler.
     Custom(Custom<K, V>),
 }
 impl<K, V> TimestampExtractor<K, V> {
-    /// Extracts event time with a custom function. A negative result drops the record.
+    /// Extracts event time with a custom function. A negative result drops the record, or in an exact topology
+    /// passes it to the handler.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -169,13 +169,19 @@ impl<K, V> ValueGetter<K, V> for Getter<TableStore, K, V> {
     }
     fn get_as_of(
         &self,
-        _cx: &TaskContext,
+        cx: &TaskContext,
         key: &K,
         key_bytes: Option<&[u8]>,
         timestamp: i64,
     ) -> Result<RowOf<V>, Box<ProcessError>> {
         self.read(key, key_bytes, |key, buffer| {
-            self.store.get_as_of(key, timestamp, buffer)
+            let found = self.store.get_as_of(key, timestamp, buffer);
+            if let (TableStore::Versioned(store), Ok(None)) = (&self.store, &found)
+                && store.has_expired(timestamp)
+            {
+                cx.count_expired_lookup(&self.store_name);
+            }
+            found
         })
     }
     fn get_json(&self, key: &K, key_bytes: Option<&[u8]>, out: &mut Vec<u8>) -> Option<TimestampResult> {

@@ -18,6 +18,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         wrapper: builder.wrapper.clone(),
         source_aliases: builder.source_aliases.clone(),
         keyed_operators: builder.keyed_operators.clone(),
+        kept_null_keys: builder.kept_null_keys.iter().cloned().collect(),
         source_serdes: builder.source_serdes.clone(),
         generated_names: builder.generated_names.clone(),
         ..TopologyWriter::default()

@@ -67,6 +67,8 @@ pub(crate) struct Builder {
     pub(crate) source_aliases: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
+    /// The sources of the repartition topics that take null keys, whatever follows them.
+    pub(crate) kept_null_keys: Vec<Arc<str>>,
     /// The sources of all streams, kept so that two streams of one topic can become one source.
     pub(crate) stream_sources: Vec<StreamSource>,
 }
@@ -91,6 +93,7 @@ impl Default for Builder {
             source_serdes: Default::default(),
             source_aliases: HashMap::new(),
             keyed_operators: Vec::new(),
+            kept_null_keys: Vec::new(),
             stream_sources: Vec::new(),
         }
     }

@@ -124,6 +124,12 @@ impl VersionedStore {
         self.keeps_tombstones.set(true);
     }
 
+    /// Whether a time is before the history retention.
+    #[doc(hidden)]
+    pub fn has_expired(&self, timestamp: i64) -> bool {
+        timestamp < self.retention.history_start(self.core.max_timestamp_ms())
+    }
+
     /// Adds a version, and returns the time at which its validity ends. As in Kafka Streams, the result is -1 if the
     /// version is the newest, and `i64::MIN` if the version is too old to keep.
     ///
