@@ -214,7 +214,13 @@ impl TaskContext {
         }
     }
 
-    /// Describes the last input record that advanced stream time by minutes or more.
+    /// Sets the input record that the warnings about late records name.
+    pub(crate) fn set_last_time_jump(&self, timestamp: i64, topic: Option<Rc<str>>, offset: i64) {
+        let position = InputPosition(topic, self.partition(), offset);
+        self.warnings.last_jump.replace(Some((timestamp, position)));
+    }
+
+    /// Describes the last input record that advanced stream time by minutes, or in an exact topology past later input.
     #[doc(hidden)]
     pub fn last_time_jump(&self) -> Option<String> {
         let jump = self.warnings.last_jump.borrow();
