@@ -283,6 +283,11 @@ impl StreamsBuilder {
         inner.event_time_site = CallSite::caller();
     }
 
+    #[doc(hidden)]
+    pub fn is_exact(&self) -> bool {
+        self.inner.borrow().event_time.exact
+    }
+
     /// Starts an empty topology that is right by default. If it builds and starts, then for deterministic functions and
     /// input within [`max_delay`](EventTime::max_delay) its output is that of the sequential program. Every exception
     /// is counted and reported.

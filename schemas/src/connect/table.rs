@@ -1,14 +1,14 @@
 //! Builds a `KTable` from the Debezium change events of a database table.
 use std::sync::Arc;
 
-use millstream::dsl::serde::{IntoSerde, SharedSerde};
+use millstream::dsl::serde::{IntoSerde, SerdeError, SharedSerde};
 use millstream::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::Operation;
 use super::payload::{Payload, PayloadReader};
-use super::table_source::{Layout, RowSerde, SourceSerde, Update};
+use super::table_source::{Layout, RepartitionSerde, RowSerde, SourceSerde, Update};
 use super::types::{Type, declared};
 use super::unchanged::KeepUnchanged;
 use crate::registry::RegistryError;
@@ -46,6 +46,7 @@ pub trait DebeziumTables {
 }
 
 impl DebeziumTables for StreamsBuilder {
+    #[track_caller]
     fn debezium_table<K, R>(&self, topic: &str, keys: impl IntoSerde<K>) -> KTable<K, R>
     where
         K: Clone + Serialize + DeserializeOwned + 'static,
@@ -76,6 +77,7 @@ pub struct DebeziumTable<K, R> {
     materialized: Materialized<K, R>,
     layout: Layout,
     avro: Option<SharedSerde<Payload>>,
+    repartitions: bool,
 }
 
 impl<K, R> DebeziumTable<K, R>
@@ -94,9 +96,11 @@ where
             layout: Layout {
                 flattened: false,
                 keep_unchanged: false,
+                rejects_truncation: false,
                 declared: Arc::new(Type::Plain),
             },
             avro: None,
+            repartitions: false,
         }
     }
 
@@ -139,6 +143,14 @@ where
         self
     }
 
+    /// Also repartitions the change events before the store of [`keep_unchanged_columns`](Self::keep_unchanged_columns).
+    /// Use this from the start for a topic that has gained partitions, or whose connector has another partitioner.
+    /// The table itself is always repartitioned.
+    pub fn repartition(mut self) -> Self {
+        self.repartitions = true;
+        self
+    }
+
     /// Declares column types for records without a schema (`schemas.enable=false`), with the type names of
     /// [`ConnectJson::with_schema`](crate::ConnectJson::with_schema).
     ///
@@ -159,8 +171,10 @@ where
     }
 
     /// Adds the table to a topology.
-    pub fn build(self, builder: &StreamsBuilder) -> KTable<K, R> {
-        let (source, topic) = (builder.stream(self.consumed()), self.topic.clone());
+    #[track_caller]
+    pub fn build(mut self, builder: &StreamsBuilder) -> KTable<K, R> {
+        self.layout.rejects_truncation = builder.is_exact();
+        let (mut source, topic) = (builder.stream(self.consumed()), self.topic.clone());
         if !self.layout.keep_unchanged {
             let rows = source.try_flat_map(move |key: &Option<K>, update: &Update<R>| {
                 primary_key(&topic, key.as_ref(), update).map(|key| key.map(|key| (key, update.row.clone())))
@@ -168,34 +182,54 @@ where
             return rows.to_table_opt_with(self.materialized);
         }
         let store: Arc<str> = format!("{}-columns", self.name.as_ref().unwrap_or(&topic)).into();
+        if self.repartitions {
+            source = self.repartitioned(&source, &store);
+        }
         let columns = Store::<K, String>::key_value(store.clone()).with(self.keys, StringSerde);
+        let mut processing = Processing::new().with_store(columns);
+        // Under `new()`, a hold would change when the operators downstream of a deployed table emit.
+        if builder.is_exact() {
+            processing = processing.hold(millis(0));
+        }
+        let processor = move || KeepUnchanged {
+            store: store.clone(),
+            topic: topic.clone(),
+        };
         source
-            .process_with(
-                move || KeepUnchanged {
-                    store: store.clone(),
-                    topic: topic.clone(),
-                },
-                Processing::new().with_store(columns),
-            )
+            .process_with(processor, processing)
             .to_table_opt_with(self.materialized)
     }
 
+    #[track_caller]
+    fn repartitioned(&self, source: &KStream<Option<K>, Update<R>>, name: &str) -> KStream<Option<K>, Update<R>> {
+        let topic = self.topic.clone();
+        let events = source.try_flat_map(move |key: &Option<K>, update: &Update<R>| {
+            primary_key(&topic, key.as_ref(), update).map(|key| key.map(|key| (Some(key), update.clone())))
+        });
+        let (keys, values) = (
+            OptionSerde::<K>::new(self.keys.clone()),
+            RepartitionSerde(self.serde(Layout::update::<R>)),
+        );
+        events.repartition_with(Repartitioned::named(name).with(keys, values))
+    }
+
+    fn serde<T>(&self, read: fn(&Layout, &Payload) -> Result<T, SerdeError>) -> SourceSerde<T> {
+        SourceSerde {
+            payloads: PayloadReader {
+                avro: self.avro.clone(),
+                ..PayloadReader::default()
+            },
+            layout: self.layout.clone(),
+            read,
+        }
+    }
+
     fn consumed(&self) -> Consumed<Option<K>, Update<R>> {
-        let payloads = || PayloadReader {
-            avro: self.avro.clone(),
-            ..PayloadReader::default()
+        let (keys, values) = (self.serde(Layout::key::<K>), self.serde(Layout::update::<R>));
+        let consumed = match self.repartitions && self.layout.keep_unchanged {
+            true => Consumed::topic(&*self.topic).with(keys, RepartitionSerde(values)),
+            false => Consumed::topic(&*self.topic).with(keys, values),
         };
-        let keys = SourceSerde {
-            payloads: payloads(),
-            layout: self.layout.clone(),
-            read: Layout::key::<K>,
-        };
-        let values = SourceSerde {
-            payloads: payloads(),
-            layout: self.layout.clone(),
-            read: Layout::update::<R>,
-        };
-        let consumed = Consumed::topic(&*self.topic).with(keys, values);
         if self.layout.flattened {
             return consumed;
         }

@@ -22,6 +22,8 @@ pub(super) struct Update<R> {
     pub(super) row: Option<R>,
     /// The row's JSON, if `keep_unchanged_columns` is set. `row` is then `None` if Debezium has omitted any column.
     pub(super) columns: Option<Columns>,
+    /// The bytes of the record, if [`RepartitionSerde`] has read it and they were not null.
+    bytes: Option<Arc<[u8]>>,
 }
 
 impl<R> Update<R> {
@@ -30,6 +32,7 @@ impl<R> Update<R> {
         database_time: None,
         row: None,
         columns: None,
+        bytes: None,
     };
 }
 
@@ -58,6 +61,7 @@ impl Columns {
 pub(super) struct Layout {
     pub(super) flattened: bool,
     pub(super) keep_unchanged: bool,
+    pub(super) rejects_truncation: bool,
     /// The column types for records without a schema.
     pub(super) declared: Arc<Type>,
 }
@@ -79,6 +83,10 @@ impl Layout {
             (!matches!(find(&columns, "__deleted"), Some("true" | "\"true\""))).then_some(value)
         } else {
             let event = Event::parse(value)?;
+            if self.rejects_truncation && event.op == Operation::Truncate {
+                let message = "the database table was truncated, but the KTable would keep its rows; rebuild the state from a new snapshot";
+                return Err(read_error(&Mismatch::new(message)));
+            }
             (update.op, update.database_time) = (Some(event.op), Some(event.source.ts_ms));
             event.after
         };
@@ -123,6 +131,39 @@ impl<T> Serde<T> for SourceSerde<T> {
     }
     fn null(&self) -> Option<T> {
         self.deserialize(b"null").ok()
+    }
+}
+
+/// Writes a change event as it was read, so that it can pass through a repartition topic.
+pub(super) struct RepartitionSerde<R>(pub(super) SourceSerde<Update<R>>);
+
+impl<R> Serde<Update<R>> for RepartitionSerde<R> {
+    fn serialize(&self, update: &Update<R>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        out.extend_from_slice(update.bytes.as_deref().unwrap_or_default());
+        Ok(())
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<Update<R>, SerdeError> {
+        let mut update = self.0.deserialize(bytes)?;
+        update.bytes = Some(bytes.into());
+        Ok(update)
+    }
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<Update<R>>,
+    ) -> Result<(), SerdeError> {
+        self.0.deserialize_at(bytes, context, value)?;
+        if let Some(update) = value {
+            update.bytes = Some(bytes.into());
+        }
+        Ok(())
+    }
+    fn is_null(&self, update: &Update<R>) -> bool {
+        update.bytes.is_none()
+    }
+    fn null(&self) -> Option<Update<R>> {
+        self.0.null()
     }
 }
 

@@ -235,3 +235,30 @@ fn a_named_table_needs_no_generated_names() -> Outcome {
     assert_eq!(store.get(&1)?, Some(Key { id: 1 }));
     Ok(())
 }
+
+#[test]
+fn repartitioned_change_events_give_the_same_rows() -> Outcome {
+    let (rows, events) = (|| table::<Value>().keep_unchanged_columns(), [4, 5, 6].map(postgres));
+    assert_eq!(updates(rows().repartition(), &events)?, updates(rows(), &events)?);
+    Ok(())
+}
+
+#[test]
+fn an_exact_table_accepts_any_partition_and_a_ttl_but_no_truncation() -> Outcome {
+    let builder = StreamsBuilder::exact();
+    let rows = DebeziumTable::<i64, Key>::named("rows", "t", I64Serde).materialized(|store| store.ttl(hours(1)));
+    let _ = rows.keep_unchanged_columns().repartition().build(&builder);
+    let topology = builder.build()?;
+    assert_eq!(topology.placed_inputs().count(), 0);
+    let driver = TopologyTestDriver::new(&topology)?;
+    let pipe = |value: Option<&str>| {
+        driver.pipe_bytes("t", Some(br#"{"id":1}"#), value.map(str::as_bytes), 1, &Headers::new())
+    };
+    let store = driver.key_value_store("rows", I64Serde, json::<Key>())?;
+    pipe(Some(&event("c", r#"{"id":1}"#, 0)))?;
+    assert_eq!(store.get(&1)?, Some(Key { id: 1 }));
+    pipe(None)?;
+    assert_eq!(store.get(&1)?, None);
+    assert!(pipe(Some(&event("t", "null", 0))).is_err_and(|error| error.to_string().contains("truncated")));
+    Ok(())
+}
