@@ -30,7 +30,7 @@ fn default_app(env: &TestEnv) -> KafkaStreamsBuilder {
 }
 
 /// Pipes each value with its timestamp, and returns the output values.
-fn drive(driver: &TopologyTestDriver, rows: &[(i64, i64)]) -> Vec<i64> {
+pub(super) fn drive(driver: &TopologyTestDriver, rows: &[(i64, i64)]) -> Vec<i64> {
     for (value, time) in rows {
         driver.pipe_at("in", "a".to_owned(), *value, *time).unwrap();
     }

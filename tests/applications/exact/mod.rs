@@ -1,7 +1,9 @@
 //! Topologies of `StreamsBuilder::exact()`.
 
 mod custom_windows;
+mod exceptions;
 mod implied;
+mod partitions;
 mod placement;
 mod rejections;
 mod retractions;

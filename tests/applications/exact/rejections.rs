@@ -7,7 +7,7 @@ use crate::support::{
     skip_failed,
 };
 
-fn input(builder: &StreamsBuilder) -> KStream<String, i64> {
+pub(super) fn input(builder: &StreamsBuilder) -> KStream<String, i64> {
     builder.stream("in")
 }
 
@@ -25,7 +25,7 @@ fn assert_refused(builder: &StreamsBuilder, advice: &str) {
 
 /// `define` gets whether to follow the advice.
 #[track_caller]
-fn check_fix(advice: &str, define: impl Fn(&StreamsBuilder, bool)) {
+pub(super) fn check_fix(advice: &str, define: impl Fn(&StreamsBuilder, bool)) {
     let builder = StreamsBuilder::exact();
     define(&builder, false);
     assert_refused(&builder, advice);
@@ -34,7 +34,7 @@ fn check_fix(advice: &str, define: impl Fn(&StreamsBuilder, bool)) {
 }
 
 #[track_caller]
-fn check_risk(risk: Risk, define: impl Fn(&StreamsBuilder)) {
+pub(super) fn check_risk(risk: Risk, define: impl Fn(&StreamsBuilder)) {
     let builder = StreamsBuilder::exact();
     define(&builder);
     assert_refused(&builder, &format!("builder.accept(Risk::{risk:?})"));

@@ -65,6 +65,18 @@ async fn a_deletion_passes_a_changed_filter() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_filter_with_a_store_is_also_right_under_new() {
+    let derive: Derive =
+        |rows, _, limit| total(&rows.filter_with(move |_, n| *n > limit, Materialized::named("risky")));
+    for create in [StreamsBuilder::new, StreamsBuilder::exact] {
+        let shop = Shop::new(&["in", "other", "out"], 1);
+        let topology = |limit| version(&create(), derive, limit).unwrap();
+        assert_eq!(run(&shop, topology(50), &[60, 60, 10].map(Some)).await["all"], 120);
+        assert_eq!(run(&shop, topology(80), &[None; 3]).await, BTreeMap::new());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_passes_a_join_with_a_changed_filter() {
     check_change(|rows, others, limit| rows.filter(move |_, n| *n > limit).join(others, |n, _| *n)).await;
     check_change(|rows, others, limit| {

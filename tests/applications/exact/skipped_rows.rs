@@ -5,6 +5,7 @@ use super::{
     implied::skipping,
     retractions::{Table, total},
 };
+use crate::support::site::{TestEnv, now_ms, topology};
 
 /// Gives the row `a` each value in turn, and checks the result. The second table has the row `a` with the value 1.
 fn check(steps: &[(Option<i64>, Option<i64>)], derive: fn(&Table, &Table) -> Table) {
@@ -59,6 +60,9 @@ fn a_skipped_update_deletes_the_result() {
 fn a_total_recovers_after_a_skipped_update() {
     let steps = [(5, 20), (0, 0), (10, 10), (50, 2)].map(|(value, sum)| (Some(value), Some(sum)));
     check(&steps, |rows, _| total(&rows.map_values(|n| 100 / n)));
+    check(&[steps[0], steps[2], steps[3]], |rows, _| {
+        total(&rows.map_values(|n| 100 / n))
+    });
     check(&steps, |rows, other| total(&rows.join(other, |n, _| 100 / n)));
     check(&steps, |rows, other| {
         total(&other.left_join(&rows.map_values(|n| 100 / n), |_, n| n.copied().unwrap_or(0)))
@@ -91,4 +95,15 @@ fn a_handler_can_skip_a_record_whose_event_time_panics() {
         }
         assert_eq!(["out", "dead"].map(|topic| driver.produced_to(topic).len()), [2, 1]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_continues_after_a_panic_in_event_time() {
+    let (env, now) = (TestEnv::new(&["in", "out"], 1), now_ms());
+    env.write("in", [1, 0, 2].map(|n| ("card", n, now)));
+    let source = skipping("in").event_time(move |n| now - 100 / n);
+    env.run(topology(|builder| builder.stream(source).to("out")))
+        .await
+        .unwrap();
+    assert_eq!(env.values("out", "card"), [1, 2]);
 }
