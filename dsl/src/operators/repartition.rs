@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// Drops records with a null key, which have no partition. As in Kafka Streams, they are not counted as dropped.
+/// Drops records with a null key, which have no partition. Only an exact topology counts them; Kafka Streams does not.
 struct KeyFilter<K, V> {
     name: Arc<str>,
     key: SharedSerde<K>,
@@ -348,7 +348,7 @@ fn is_generated(name: &str) -> bool {
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Partitions the stream by key through an internal topic. Records with a null key are dropped.
+    /// Partitions the stream by key through an internal topic. Records with a null key are dropped, except in an exact topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

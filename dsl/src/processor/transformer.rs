@@ -212,6 +212,7 @@ impl TransformContext<'_> {
     /// # Errors
     /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
+    #[track_caller]
     pub fn store<S: crate::store::Handle>(&self, name: &str) -> Result<S, BoxError> {
         self.inner.store(name)
     }

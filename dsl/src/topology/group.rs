@@ -39,7 +39,6 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildErro
             source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings,
-            accepted: writer.accepted,
             rekeyed_outputs: writer.rekeyed_outputs,
             global_store_builders: writer.global_stores,
             subtopologies,

@@ -113,7 +113,6 @@ pub(crate) struct TopologyData {
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) global_store_builders: Vec<StoreBuilder>,
     pub(crate) warnings: Vec<String>,
-    accepted: Vec<Risk>,
     pub(crate) rekeyed_outputs: std::collections::HashSet<Arc<str>>,
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
