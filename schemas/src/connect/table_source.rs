@@ -85,7 +85,7 @@ impl Layout {
             let event = Event::parse(value)?;
             if self.rejects_truncation && event.op == Operation::Truncate {
                 let message = "the database table was truncated, but the KTable would keep its rows; rebuild the state from a new snapshot";
-                return Err(read_error(&Mismatch::new(message)));
+                return Err(SerdeError::new(message));
             }
             (update.op, update.database_time) = (Some(event.op), Some(event.source.ts_ms));
             event.after
