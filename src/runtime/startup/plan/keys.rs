@@ -143,14 +143,7 @@ pub(super) fn request_move(cx: Context<'_>, placement: &Placement, corrections: 
         for store in &subtopology.stores {
             let name = store.spec.name.to_string();
             if rows.unrouted.contains(&name) {
-                let message = format!(
-                    "store {name}: records move to other partitions, but the rows of this store stay, because its keys have \
-                     another type; return to the previous key encoding, or rebuild the state"
-                );
-                match cx.config.topology_changes {
-                    TopologyChanges::Always => plan.warnings.push(message),
-                    _ => plan.add_hazard(ErrorKind::TopologyChanged, message),
-                }
+                plan.warnings.push(format!("store {name}: records move to other partitions, but the rows of this store stay, because its keys have another type"));
             } else if store.changelog.is_some() {
                 plan.migrations.push((name, MOVES));
             } else if cx.is_dry_run {
