@@ -5,7 +5,10 @@ use super::{
     implied::{exact, skipping},
     rejections::{check_fix, check_risk, input},
 };
-use crate::support::{assert_error, site::TestEnv};
+use crate::support::{
+    assert_error,
+    site::{HOUR, TestEnv, ago},
+};
 
 #[test]
 fn a_custom_partitioner_is_refused_before_state_or_output() {
@@ -76,4 +79,23 @@ async fn merged_topics_with_different_partition_counts_need_a_repartition_before
         merged(b).to("out");
     });
     assert!(accepted.keyed_inputs().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_key_serde_for_only_the_repartition_topic_is_rejected() {
+    let env = TestEnv::new(&["in"], 3);
+    let counts = |grouped: Grouped<String, i64>| {
+        exact(|b| {
+            b.event_time(EventTime::ordered().max_delay(millis(50)));
+            let groups = input(b).group_by_with(|_, n| n.to_string(), grouped);
+            drop(groups.count_with(Materialized::named("counts").key_serde(StringSerde)));
+        })
+    };
+    env.write("in", (0..20).map(|n| ("card", n, ago(HOUR))));
+    env.run(counts(Grouped::named("shops"))).await.unwrap();
+    let error = env
+        .run(counts(Grouped::named("shops").key_serde(json())))
+        .await
+        .unwrap_err();
+    assert_error(&error, ErrorKind::TopologyChanged, "key encoding");
 }

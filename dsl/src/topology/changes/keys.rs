@@ -22,8 +22,8 @@ pub struct StoreKeys {
     pub merge: Option<Merge>,
     /// Whether a custom processor chooses the keys.
     pub is_custom: bool,
-    /// Whether the topology is ordered. Earlier releases converted such keys without checking their partitions, so a
-    /// misplaced row with a current key must not prevent a start.
+    /// Whether the topology is ordered but not exact. Earlier releases converted such keys without checking their
+    /// partitions, so a misplaced row with a current key must not prevent a start.
     pub is_ordered: bool,
     /// Whether the rows belong to no particular partition. When other rows move, these are copied to all partitions.
     pub is_shared: bool,
@@ -75,7 +75,7 @@ pub fn store_keys(topology: &Topology, spec: &StoreSpec, application_id: &str) -
         keeps_newer,
         merge,
         is_custom: matches!(keys.content, Content::Custom),
-        is_ordered: topology.inner.event_time.ordered,
+        is_ordered: topology.inner.event_time.ordered && !topology.inner.event_time.exact,
         is_shared: matches!(keys.content, Content::SeenIds),
         codec: keys.codec.clone(),
         route,
