@@ -2,7 +2,9 @@
 
 mod broker_time;
 mod custom_windows;
+mod exceptions;
 mod implied;
+mod partitions;
 mod placement;
 mod rejections;
 mod retractions;
