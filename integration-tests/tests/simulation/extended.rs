@@ -158,6 +158,15 @@ fn further_combinations_equal_the_model() {
 }
 
 #[test]
+fn changes_with_exact_topologies_are_rejected_or_give_the_results_of_the_model() {
+    let first = Mode::Changes.first_seed();
+    let verdicts = run_without_failure(first + 300..first + 400).verdicts;
+    for kind in ["both versions exact()", "new() to exact(), or back"] {
+        assert!(verdicts.get(kind)[0] > 0, "{verdicts}");
+    }
+}
+
+#[test]
 fn simultaneous_changes_are_rejected_or_give_the_results_of_the_model() {
     let first = Mode::Changes.first_seed();
     let verdicts = run_without_failure(first + 40..first + 300).verdicts;

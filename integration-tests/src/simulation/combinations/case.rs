@@ -45,7 +45,8 @@ impl Case<'_> {
     /// starts with the simulator's trace.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
         let mut draw = SeedRng::new(self.seed ^ (self.arrival as u64 + 1) << 32);
-        let origin = if self.plan.warm_start.is_some() || self.plan.exact.is_some() {
+        let is_ever_exact = self.versions().iter().any(|version| version.exact.is_some());
+        let origin = if self.plan.warm_start.is_some() || is_ever_exact {
             // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
             // So must the valid input of an exact topology, which would otherwise go to the handler.
             NOW_MS - 2 * HOUR_MS

@@ -197,11 +197,11 @@ impl Combination {
     }
 
     fn new(seed: u64, mut plan: Plan, mut results: Results) -> Self {
-        let violation = match plan.exact {
-            Some(_) => exact::edit_until_accepted(&mut plan)
+        let violation = match plan.is_only_exact() {
+            true => exact::edit_until_accepted(&mut plan)
                 .map(|edited| results = edited)
                 .err(),
-            None => None,
+            false => None,
         };
         Self {
             seed,
@@ -214,7 +214,11 @@ impl Combination {
     /// Returns a count of one for each edit, accepted risk and kind of input of an exact topology.
     pub fn outcomes(&self) -> BTreeMap<String, u64> {
         let outcomes = exact::outcomes(&self.plan, &self.results);
-        outcomes.into_iter().map(|outcome| (outcome, 1)).collect()
+        outcomes
+            .into_iter()
+            .filter(|_| self.plan.is_only_exact())
+            .map(|outcome| (outcome, 1))
+            .collect()
     }
 
     /// Returns the pairs of consecutive operators in the topology.

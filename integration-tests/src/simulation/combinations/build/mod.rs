@@ -74,7 +74,7 @@ pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: 
     if let Some(encoding) = plan.encoding {
         builder.default_serde::<i64>(encoding);
     }
-    if plan.ordered && plan.exact.is_none() {
+    if plan.ordered && !plan.is_only_exact() {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
         builder.event_time(match plan.closes_when_idle {
             true => ordered.close_when_idle(ms(IDLE_DELAY_MS)),
@@ -194,7 +194,7 @@ impl NodeBuilder<'_> {
                 .flat_map_values_with_key(move |k, v| algebra.copies(*k, *v)),
             Op::SelectKey { keys } => self.stream(0)?.select_key(move |k, v| algebra.new_key(*k, *v, keys)),
             Op::Repartition { explicit: false } => self.stream(0)?.clone(),
-            Op::Repartition { .. } if self.plan.exact.is_some() => self.stream(0)?.repartition(),
+            Op::Repartition { .. } if self.plan.is_only_exact() => self.stream(0)?.repartition(),
             Op::Repartition { explicit: true } => {
                 let options = Repartitioned::default().partitions(self.plan.partitions);
                 self.stream(0)?.repartition_with(options)

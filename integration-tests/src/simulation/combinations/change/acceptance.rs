@@ -43,6 +43,7 @@ impl Deployment<'_> {
             Edit::Branch(nodes) => self.accepts_removal(nodes),
             Edit::Stateless => !self.repartitions() && self.names_all_stores(),
             Edit::Ordering => !self.repartitions(),
+            Edit::Exact => is_added && self.accepts_exact(),
             Edit::KeyField(_) => self.new.partitions == 1 || !self.repartitions() || self.can_move_rows(),
         }
     }
@@ -50,7 +51,17 @@ impl Deployment<'_> {
     /// Returns the operators on the path to the output, followed by those of the branch in either version.
     fn ops(&self) -> impl Iterator<Item = Op> {
         let branch = self.old.branch.iter().chain(&self.new.branch);
-        self.new.nodes.iter().chain(branch).map(|node| node.op)
+        let has_topic = self.old.repartitions_output() || self.new.repartitions_output();
+        let path = self.new.nodes.iter().map(|node| node.op);
+        path.chain(has_topic.then_some(Op::Repartition { explicit: false }))
+            .chain(branch.map(|node| node.op))
+    }
+
+    /// `exact()` adds stores, which may count as renamed if another edit removes one.
+    fn accepts_exact(&self) -> bool {
+        self.change.edits.len() == 1
+            && (self.old.ordered || !self.repartitions())
+            && !self.ops().any(|op| matches!(op, Op::TimeLimit(_)))
     }
 
     fn is_ordered(&self) -> bool {

@@ -62,8 +62,10 @@ pub(super) fn changes_partitions(plan: &Plan) -> bool {
 pub(super) fn can_change(plan: &Plan) -> bool {
     // See the limits in `docs/rolling-features.md` and `docs/collections.md`.
     let keeps_old_keys = |node: &Node| matches!(node.op, Op::Rolling { .. } | Op::TopN { .. } | Op::Collections { .. });
-    let tolerates_other_partitions =
-        stays_copartitioned(plan) && !may_only_warn(plan) && !forwards_repartition_topic(plan, plan.nodes.len() - 1);
+    let tolerates_other_partitions = stays_copartitioned(plan)
+        && !may_only_warn(plan)
+        && !plan.repartitions_output()
+        && !forwards_repartition_topic(plan, plan.nodes.len() - 1);
     !plan.nodes.iter().any(keeps_old_keys) && (plan.partitions == 1 || tolerates_other_partitions)
 }
 

@@ -5,6 +5,7 @@
 mod acceptance;
 mod choice;
 pub(super) mod discard;
+mod exact;
 pub(super) mod keys;
 mod settings;
 mod verdicts;
@@ -36,6 +37,8 @@ enum Edit {
     Stateless,
     Ordering,
     Guarantee,
+    /// `StreamsBuilder::exact` instead of `new`.
+    Exact,
     /// The keys gain a field with this value.
     KeyField(u8),
     Discard(Discard),
@@ -60,6 +63,7 @@ impl Edit {
             Self::Stateless => plan.shifts_names = true,
             Self::Ordering => plan.ordered = true,
             Self::Guarantee => plan.exactly_once = true,
+            Self::Exact => (plan.exact, plan.ordered) = (Some(Default::default()), true),
             Self::KeyField(field) => plan.encoding = Some(Encoding::with_field(*field)),
             // The counter depends on the number of the version, so `Change::version` adds it.
             Self::Discard(_) => {}

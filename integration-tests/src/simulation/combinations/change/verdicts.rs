@@ -28,6 +28,7 @@ impl Verdicts {
             Edit::Branch(_) => "operator added or removed",
             Edit::Stateless => "generated names",
             Edit::Ordering => "ordering",
+            Edit::Exact => "new() to exact(), or back",
             Edit::Guarantee => "guarantee",
             Edit::KeyField(_) if !keys::changes_partitions(plan) => "key encoding, same partitions",
             Edit::KeyField(_) if is_ordered => "key encoding, other partitions, ordered",
@@ -40,7 +41,8 @@ impl Verdicts {
             2 => "2 changes",
             _ => "3 changes",
         };
-        Self(kinds.chain([size]).map(|kind| (kind, counts)).collect())
+        let builder = plan.exact.as_ref().map(|_| "both versions exact()");
+        Self(kinds.chain([size]).chain(builder).map(|kind| (kind, counts)).collect())
     }
 
     /// Adds the counts of other runs.

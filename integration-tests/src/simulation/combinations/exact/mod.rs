@@ -45,6 +45,11 @@ impl Exact {
 }
 
 impl Plan {
+    /// Returns whether the plan has `exact()` and no setting. One with a change keeps those that were drawn for `new()`.
+    pub(super) fn is_only_exact(&self) -> bool {
+        self.exact.is_some() && self.change.is_none()
+    }
+
     fn exact_mut(&mut self) -> &mut Exact {
         self.exact.get_or_insert_default()
     }
