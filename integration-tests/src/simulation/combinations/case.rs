@@ -230,13 +230,13 @@ impl Case<'_> {
                     .map_or(written, millis),
                 None => written,
             };
-            if plan.exact.is_some() {
-                simulator = producers::feed(simulator, plan, record, (origin, written));
-                continue;
-            }
             let node = &plan.nodes[record.source];
             if matches!(node.op, Op::Source { .. }) {
                 simulator = ingress::feed(simulator, plan, (number, record), (origin, written));
+                continue;
+            }
+            if plan.exact.is_some() {
+                simulator = producers::feed(simulator, plan, record, (origin, written));
                 continue;
             }
             let value = node.algebra.row(record.key, record.value);

@@ -35,14 +35,24 @@ impl Ingress {
     pub(super) fn of(seed: u64, plan: &Plan) -> Option<Self> {
         let bits = if seed % 5 == 1 { seed / 5 % 7 + 1 } else { 0 };
         let is_plain = plan.warm_start.is_none() && plan.earlier_nodes.is_none() && plan.change.is_none();
-        (is_plain && plan.exact.is_none() && (bits > 0 || (seed % 20 == 3 && plan.grows_to.is_none()))).then_some(
-            Self {
-                retries: bits & 1 != 0,
-                unreadable: bits & 2 != 0,
-                rules: bits & 4 != 0,
-                adapters: bits == 0,
-            },
-        )
+        let has_adapters = seed % 20 == 3 && plan.grows_to.is_none() && plan.exact.is_none();
+        (is_plain && (bits > 0 || has_adapters)).then_some(Self {
+            retries: bits & 1 != 0,
+            unreadable: bits & 2 != 0,
+            rules: bits & 4 != 0,
+            adapters: bits == 0,
+        })
+    }
+
+    pub(super) fn apply(self, plan: &Plan) -> Plan {
+        let mut plan = Plan {
+            ingress: self,
+            ..plan.clone()
+        };
+        if self.retries {
+            plan.repartition_misplaced_streams();
+        }
+        plan
     }
 
     pub(super) fn rules(self, builder: &StreamsBuilder) -> Option<GlobalKTable<i64, i64>> {
@@ -80,6 +90,8 @@ impl Ingress {
 struct DistortedRecord {
     value: Vec<u8>,
     request_id: Option<String>,
+    /// The error of the producer's clock. If it is not zero, the record goes to the handler.
+    ahead_ms: i64,
 }
 
 /// Returns the times at which rule versions take effect: every third distinct timestamp of the input. Some records are
@@ -97,13 +109,25 @@ fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<DistortedRecord> {
     let attempt = || DistortedRecord {
         value: (record.value ^ mask).to_be_bytes().to_vec(),
         request_id: ingress.retries.then(|| number.to_string()),
+        ahead_ms: 0,
     };
     let unreadable = (ingress.unreadable && number % 4 == 1).then(|| DistortedRecord {
         value: (number as u32).to_be_bytes().to_vec(),
         request_id: None,
+        ahead_ms: 0,
     });
     let retry = (ingress.retries && number % 3 == 1).then(attempt);
-    [attempt()].into_iter().chain(unreadable).chain(retry).collect()
+    let future = plan.future_copy_ms(record).map(|ahead_ms| DistortedRecord {
+        request_id: None,
+        ahead_ms,
+        ..attempt()
+    });
+    future
+        .into_iter()
+        .chain([attempt()])
+        .chain(unreadable)
+        .chain(retry)
+        .collect()
 }
 
 /// Adds the topics and the rules. Each rule version is followed by an unreadable record, which must not replace it.
@@ -131,9 +155,20 @@ pub(super) fn feed(
     (number, record): (usize, &Input),
     (origin, written_at): (i64, Duration),
 ) -> Simulator {
-    for DistortedRecord { value, request_id } in distort(plan, number, record) {
-        let (topic, timed) = (source_topic(record.source), [(record.key, value, origin + record.time)]);
+    for DistortedRecord {
+        value,
+        request_id,
+        ahead_ms,
+    } in distort(plan, number, record)
+    {
+        let (topic, timed) = (
+            source_topic(record.source),
+            [(record.key, value, origin + record.time + ahead_ms)],
+        );
         simulator = (simulator.timed_records(&topic, I64Serde, BytesSerde, timed)).written_at(written_at);
+        if plan.exact.is_some() {
+            simulator = simulator.in_partition(plan.source_partition(record));
+        }
         if let Some(id) = request_id {
             simulator = simulator.header("kafka_correlationId", id);
         }
@@ -150,7 +185,7 @@ pub(super) fn check(plan: &Plan, run: &Run) -> Result<(), String> {
         for written in distort(plan, number, record).into_iter().filter(|_| is_stream) {
             let topic = match written.request_id {
                 Some(_) => REPLIES,
-                None if written.value.len() < 8 => DEAD_LETTERS,
+                None if written.value.len() < 8 || (written.ahead_ms > 0 && plan.ingress.unreadable) => DEAD_LETTERS,
                 None => continue,
             };
             *surplus.entry((topic, written.value)).or_default() -= 1;

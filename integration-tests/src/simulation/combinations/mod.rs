@@ -269,13 +269,11 @@ impl Combination {
             [live.1, backlog.1] = replay::compare(plan, [&live.0, &backlog.0], *seed)?;
         }
         if let Some(ingress) = ingress::Ingress::of(*seed, plan) {
+            let third = Self::new(*seed, ingress.apply(plan), results.clone());
             let case = Case {
                 seed: *seed,
-                plan: &Plan {
-                    ingress,
-                    ..plan.clone()
-                },
-                results,
+                plan: &third.plan,
+                results: &third.results,
                 // The timestamps of live input are ahead of the wall clock. A source connector or a join with a
                 // versioned global table would wait until the clock has reached them.
                 arrival: if ingress.rules || ingress.adapters {
@@ -284,7 +282,11 @@ impl Combination {
                     Arrival::Live
                 },
             };
-            (case.run(adjust, keeps_trace)).map_err(|violation| format!("{violation}, with {ingress:?}"))?;
+            let outcome = third
+                .violation
+                .clone()
+                .map_or_else(|| case.run(adjust, keeps_trace), Err);
+            outcome.map_err(|violation| describe(format!("{violation}, with {ingress:?}")))?;
         }
         Ok([live, backlog])
     }

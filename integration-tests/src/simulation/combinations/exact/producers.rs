@@ -70,6 +70,20 @@ impl Plan {
         }
     }
 
+    /// Returns how far ahead the copy that precedes the record is, if it has one.
+    pub(in super::super) fn future_copy_ms(&self, record: &Input) -> Option<i64> {
+        Some(self.producers(record.source).future_ms).filter(|ms| *ms != 0 && record.value % 7 == 1)
+    }
+
+    /// Follows the advice of the error reply to a misplaced request. Start-up does not reject a few of those.
+    pub(in super::super) fn repartition_misplaced_streams(&mut self) {
+        let are_streams = Vec::from_iter(self.sources().map(|n| matches!(self.nodes[n].op, Op::Source { .. })));
+        let all = self.exact.iter_mut().flat_map(|exact| &mut exact.producers);
+        for (producers, is_stream) in all.zip(are_streams) {
+            producers.is_repartitioned |= is_stream && producers.partitioner != KeyHash::Murmur2;
+        }
+    }
+
     pub(in super::super) fn with_exact_options(
         &self,
         source: usize,
@@ -115,9 +129,7 @@ pub(in super::super) fn feed(
         Op::SourceTable { .. } => node.algebra.row(record.key, record.value),
         _ => Some(record.value),
     };
-    let future_ms = plan.producers(record.source).future_ms;
-    let copy = (future_ms != 0 && record.value % 7 == 1).then_some(future_ms);
-    for ahead_ms in copy.into_iter().chain([0]) {
+    for ahead_ms in plan.future_copy_ms(record).into_iter().chain([0]) {
         let timed = [(record.key, value, origin + record.time + ahead_ms)];
         simulator = simulator
             .timed_records(&topic, I64Serde, OptionSerde::new(I64Serde), timed)

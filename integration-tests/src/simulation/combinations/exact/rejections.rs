@@ -38,6 +38,7 @@ pub(super) fn of_input(plan: &Plan) -> Result<Option<String>, String> {
     }
     // Start-up leaves a few misplaced keys to a handler that continues, and a plan has only a few keys.
     let mut plan = plan.clone();
+    plan.ingress = Default::default();
     plan.exact_mut().has_default_handler = true;
     let simulator = Simulator::new(StreamsConfig::new(APPLICATION), build::topology(&plan, ORIGIN)?);
     let mut simulator = with_topics(simulator, &plan, std::slice::from_ref(&plan), ORIGIN);

@@ -84,7 +84,7 @@ struct State {
     topic: Vec<(i32, Record)>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Results {
     pub(super) output: Vec<Record>,
     /// The late records, each with the node that rejected it.
