@@ -55,6 +55,8 @@ pub(super) struct Checker {
     highest_timestamp: i64,
     /// For each input partition, the last committed offset and the time at which its task's next work is due.
     due: BTreeMap<TopicPartition, (i64, i64)>,
+    /// The offset and metadata that were evaluated last. Most checks find them unchanged, and decoding is slow.
+    evaluated: BTreeMap<TopicPartition, (i64, String)>,
 }
 
 pub(super) struct Watched {
@@ -98,6 +100,7 @@ impl Checker {
             purged: BTreeMap::new(),
             highest_timestamp: -1,
             due: BTreeMap::new(),
+            evaluated: BTreeMap::new(),
             drained: None,
         };
         checker.expect_version(plan);
@@ -110,6 +113,7 @@ impl Checker {
             .chain(topology.history_plan().history_topics(id))
             .collect();
         self.drained = (topology.has_async() || topology.has_deadlines()).then(BTreeMap::new);
+        self.evaluated.clear();
     }
 
     /// Switches to tracking the offsets of `application_id`, and forgets the offsets tracked so far.
@@ -117,6 +121,7 @@ impl Checker {
         application_id.clone_into(&mut self.application_id);
         self.committed.clear();
         self.due.clear();
+        self.evaluated.clear();
     }
 
     /// Describes each end offset and committed offset as text, so that comparing two results reveals any write.
@@ -194,6 +199,11 @@ impl Checker {
                     committed.offset
                 ));
             }
+            let is_same =
+                |(offset, metadata): &(i64, String)| *offset == committed.offset && *metadata == committed.metadata;
+            if before == Some(committed.offset) && self.evaluated.get(&committed.partition).is_some_and(is_same) {
+                continue;
+            }
             self.highest_timestamp = self.highest_timestamp.max(time_seen(&committed.metadata).unwrap_or(-1));
             let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
             let known = self.due.entry(committed.partition.clone()).or_insert(due);
@@ -218,8 +228,10 @@ impl Checker {
                     partition,
                     offset: committed.offset,
                 });
-                self.committed.insert(committed.partition, committed.offset);
+                self.committed.insert(committed.partition.clone(), committed.offset);
             }
+            self.evaluated
+                .insert(committed.partition, (committed.offset, committed.metadata));
         }
         Ok(())
     }
