@@ -48,7 +48,7 @@ impl SourceWrapper for PlacedSource {
             && let Some(expected) = self.other_partition(cx, raw)
         {
             let message = format!(
-                "the record is in partition {} of {}, but the state of its key is in partition {expected}; call \
+                "the record is in partition {} of {}, but its key belongs in partition {expected}; call \
                  .repartition() on the Consumed of the topic, or let the producer use murmur2 (librdkafka: \
                  partitioner=murmur2_random)",
                 cx.task_partition(),

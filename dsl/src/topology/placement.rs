@@ -2,6 +2,7 @@
 //!
 //! These are the topics that reach a reader or writer of a store before any repartition topic. Global stores and the
 //! records that an async operator holds do not depend on the partition. An exact topology reads no pattern.
+//! Topics that are merged into an output are included, because only a single task can order the records of a key.
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
@@ -9,9 +10,12 @@ use std::{
 };
 
 use super::{
-    OffsetReset, Subtopology, TopicRef, Topology,
+    OffsetReset, Risk, Subtopology, TopicRef, Topology,
     growth::stateful_inputs,
-    node::{Node, Role, depth_first_upstream, descendants, is_internal, store_users, topic_readers, topics_read},
+    node::{
+        Node, NodeKind, Role, ancestors, depth_first_upstream, descendants, internal_sink, is_internal, store_users,
+        topic_readers, topics_read,
+    },
     source_errors::own_errors,
 };
 use crate::{
@@ -77,8 +81,11 @@ impl Topology {
         if !data.event_time.exact {
             return Vec::new();
         }
-        let (stateful, sources) = (stateful_inputs(self, part), part.sources.iter().zip(&part.resets));
-        let placed = sources.filter(|(topic, _)| !is_internal(topic) && stateful.contains(topic));
+        let (mut keyed, sources) = (stateful_inputs(self, part), part.sources.iter().zip(&part.resets));
+        if !data.accepted.contains(&Risk::OutputOrder) {
+            keyed.extend(merged_into_output(&data.nodes, part));
+        }
+        let placed = sources.filter(|(topic, _)| !is_internal(topic) && keyed.contains(topic));
         let inputs = placed.filter_map(|(topic, reset)| {
             Some(PlacedInput {
                 topic,
@@ -111,4 +118,12 @@ impl Topology {
             }
         }
     }
+}
+
+fn merged_into_output(nodes: &[Node], part: &Subtopology) -> Vec<TopicRef> {
+    let is_output =
+        |n: &&usize| matches!(nodes[**n].kind, NodeKind::Sink { .. }) && internal_sink(&nodes[**n]).is_none();
+    let outputs = part.nodes.iter().filter(is_output);
+    let inputs = outputs.map(|n| topics_read(nodes, ancestors(nodes, *n)));
+    inputs.filter(|topics| topics.len() > 1).flatten().collect()
 }

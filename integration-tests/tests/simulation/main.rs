@@ -278,6 +278,11 @@ fn ordered_combinations_equal_the_model() {
 }
 
 #[test]
+fn a_merge_with_misplaced_records_keeps_the_order_of_each_key() {
+    run_without_failure(4_329_327_035_188..4_329_327_035_189);
+}
+
+#[test]
 fn exact_combinations_are_rejected_or_equal_the_model() {
     let first = Mode::Exact.first_seed();
     let tally = run_without_failure(first..first + 30);

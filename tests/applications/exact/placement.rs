@@ -146,6 +146,7 @@ fn only_exact_sources_that_reach_a_store_are_checked() {
         (StreamsBuilder::exact(), &["in", "table"][..]),
         (StreamsBuilder::new(), &[]),
     ] {
+        builder.accept(millstream::dsl::topology::Risk::OutputOrder);
         let table = builder.table::<String, i64>("table");
         let joined = builder.stream(source()).join(&table, |a, b| a + b);
         joined.merge(&builder.stream::<String, i64>("stateless")).to("out");
@@ -155,6 +156,17 @@ fn only_exact_sources_that_reach_a_store_are_checked() {
             expected
         );
     }
+}
+
+#[test]
+fn a_source_that_is_merged_into_an_output_is_checked() {
+    let topology = exact(|builder| {
+        let repartitioned = builder.stream(Source::topic("other").repartition());
+        builder.stream(source()).merge(&repartitioned).to("out");
+        builder.stream(Source::topic("alone")).to("copy");
+    });
+    let checked = Vec::from_iter(topology.placed_inputs().map(|input| &**input.topic.name()));
+    assert_eq!(checked, ["in"]);
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub(super) fn check(cx: Context<'_>, plan: &mut Plan) -> Known {
         let problem = if would_stop || is_systematic(sample, &sample.misplaced) {
             format!(
                 "{} of {} sampled records of {topic} are not in the partition that murmur2 gives their key, so they would miss \
-                 its state: a producer uses another partitioner, as librdkafka does by default, or the topic has gained partitions",
+                 its state or its order: a producer uses another partitioner, as librdkafka does by default, or the topic has gained partitions",
                 sample.misplaced.records.values().sum::<usize>(),
                 sample.keyed.values().sum::<usize>(),
             )
