@@ -334,6 +334,7 @@ impl Plan {
         let last = self.output_node();
         let defined = match &self.nodes[last] {
             node if node.shape == OutputShape::Table && self.table_to_topic => node.defined.max(Defined::LastValues),
+            node if self.source_with_split_keys(last).is_some() => node.defined.max(Defined::Records),
             node => node.defined,
         };
         outputs.push((last, OUTPUT.to_owned(), defined));

@@ -95,6 +95,8 @@ pub(super) fn properties(plan: &Plan, results: &Results) -> BTreeSet<String> {
     });
     let shapes = shapes.chain(has_cycle(plan).then_some("input meets its own records"));
     let shapes = shapes.chain(results.exceptions.iter().copied());
+    let split = plan.source_with_split_keys(plan.output_node());
+    let shapes = shapes.chain(split.map(|_| "stateless with split keys, order not compared"));
     let faults = plan.sources().flat_map(|source| plan.producers(source).faults());
     let mut all = BTreeSet::from_iter(shapes.map(|shape| format!("shape: {shape}")));
     all.extend(faults.map(|fault| format!("producer: {fault}")));

@@ -8,7 +8,7 @@ use millstream::prelude::*;
 use millstream::testing::Simulator;
 
 use super::super::super::scenarios::{SeedRng, pick};
-use super::super::plan::{GLOBAL_LEAD_MS, GLOBAL_VERSIONS, Input, Op, Plan, partition, source_topic};
+use super::super::plan::{Calls, GLOBAL_LEAD_MS, GLOBAL_VERSIONS, Input, Op, Plan, partition, source_topic};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -67,6 +67,22 @@ impl Plan {
         match (self.producers(record.source).partitioner, record.value % 2) {
             (KeyHash::Murmur2, _) | (KeyHash::Both, 0) => partition(record.key, count),
             _ => (crc32(&record.key.to_be_bytes()) % count.unsigned_abs()).cast_signed(),
+        }
+    }
+
+    /// Returns the only source of node `n`, if it has keys in two partitions and passes no store or repartition topic.
+    /// Such a source may use any partitioner, so `docs/exact.md` defines no order for those keys.
+    pub(in super::super) fn source_with_split_keys(&self, n: usize) -> Option<usize> {
+        let (node, producers) = (&self.nodes[n], self.producers(n));
+        let of_input = |side: usize| self.source_with_split_keys(node.inputs[side]);
+        match node.op {
+            Op::Source { partitions: 2.. } if producers.partitioner == KeyHash::Both && !producers.is_repartitioned => {
+                Some(n)
+            }
+            Op::Filter { .. } | Op::FlatMap | Op::GlobalJoin { .. } | Op::Punctuate { .. } => of_input(0),
+            Op::Async { calls, .. } if calls != Calls::Stateful => of_input(0),
+            Op::Merge => of_input(0).filter(|source| of_input(1) == Some(*source)),
+            _ => None,
         }
     }
 
