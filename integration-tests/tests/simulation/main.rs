@@ -283,6 +283,11 @@ fn a_merge_with_misplaced_records_keeps_the_order_of_each_key() {
 }
 
 #[test]
+fn an_input_precedes_its_own_results_in_a_repartition_topic() {
+    run_without_failure(4_329_327_036_164..4_329_327_036_165);
+}
+
+#[test]
 fn exact_combinations_are_rejected_or_equal_the_model() {
     let first = Mode::Exact.first_seed();
     let tally = run_without_failure(first..first + 30);

@@ -9,7 +9,7 @@ mod rules;
 
 pub(super) use input::closing_records;
 pub(super) use operators::OPERATORS;
-pub(super) use rules::{FOLLOW_FOREIGN_KEYS, converges, has_cycle, node};
+pub(super) use rules::{FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, node, subtopologies};
 
 use millstream::prelude::Topology;
 

@@ -228,18 +228,32 @@ fn ancestors(plan: &Plan, n: usize) -> impl Iterator<Item = usize> {
 
 /// Returns whether a sub-topology reads its own output, directly or indirectly. Such a topology cannot be ordered.
 pub(in super::super) fn has_cycle(plan: &Plan) -> bool {
+    let readers = (0..plan.nodes.len()).filter(|n| plan.nodes[*n].op.repartitions());
+    has_cycle_between(
+        &subtopologies(plan),
+        readers.map(|n| (plan.nodes[n].inputs[0], n)).collect(),
+    )
+}
+
+/// Returns a number for each node. Those of one sub-topology are equal.
+pub(in super::super) fn subtopologies(plan: &Plan) -> Vec<usize> {
     let mut group: Vec<usize> = (0..plan.nodes.len()).collect();
-    let mut topics = Vec::new();
-    for (n, node) in plan.nodes.iter().enumerate() {
+    for (n, node) in plan
+        .nodes
+        .iter()
+        .enumerate()
+        .filter(|(_, node)| !node.op.repartitions())
+    {
         for input in &node.inputs {
-            if node.op.repartitions() {
-                topics.push((*input, n));
-            } else {
-                let (from, to) = (group[n], group[*input]);
-                group.iter_mut().filter(|g| **g == from).for_each(|g| *g = to);
-            }
+            let (from, to) = (group[n], group[*input]);
+            group.iter_mut().filter(|g| **g == from).for_each(|g| *g = to);
         }
     }
+    group
+}
+
+/// Returns whether `topics`, as `(writer, reader)` nodes, form a cycle between groups of nodes.
+pub(in super::super) fn has_cycle_between(group: &[usize], mut topics: Vec<(usize, usize)>) -> bool {
     while let Some(first) = topics
         .iter()
         .position(|(writer, _)| topics.iter().all(|(_, reader)| group[*reader] != group[*writer]))

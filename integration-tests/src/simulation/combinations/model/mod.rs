@@ -7,6 +7,7 @@
 //! - An operator's *hold* is how long upstream operators can delay its input. Its time lags the clock by that much.
 
 mod joins;
+mod lanes;
 mod streams;
 mod tables;
 mod windows;
@@ -80,8 +81,8 @@ struct State {
     due: BTreeMap<DueWork, Record>,
     /// The highest timestamp that has reached the node, by partition.
     highest: BTreeMap<i32, i64>,
-    /// The unread records of the node's repartition topic, each with the partition of the task that wrote it.
-    topic: Vec<(i32, Record)>,
+    /// The unread records of the node's repartition topic, each with the lane and the partition that wrote it.
+    topic: Vec<((usize, i32), Record)>,
 }
 
 #[derive(Clone, Default)]
@@ -106,6 +107,9 @@ struct Model<'a> {
     cause: Option<(usize, WorkKind)>,
     /// The partition of the current task.
     partition: i32,
+    lanes: Vec<usize>,
+    /// The lane of the current record or due work.
+    lane: usize,
     steps: usize,
     results: Results,
 }
@@ -133,6 +137,8 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         clock: NEVER,
         cause: None,
         partition: 0,
+        lanes: lanes::of_nodes(plan),
+        lane: 0,
         steps: 0,
         results: Results::default(),
     };
@@ -147,6 +153,7 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         if plan.producers(input.source).is_repartitioned {
             model.partition = plan.internal_partition(input.key);
         }
+        model.lane = model.lanes[input.source];
         model.receive(
             input.source,
             0,
@@ -204,22 +211,24 @@ impl Model<'_> {
             return false;
         };
         self.states[n].due.remove(&due);
+        let interrupted = std::mem::replace(&mut self.lane, self.lanes[n]);
         match (work, self.plan.nodes[n].op) {
             (WorkKind::Expire, _) => self.expire(n, due),
             (_, Op::Timers(timers)) => self.fire_timer(n, timers, due),
             (_, Op::Lookup { left, .. }) => self.look_up(n, left, record),
             _ => self.forward(n, record),
         }
+        self.lane = interrupted;
         true
     }
 
-    /// Delivers the unread records of all repartition topics, in node order. Within a topic, writers go by partition.
+    /// Delivers the unread records of all repartition topics, in node order. Within a topic, writers go by lane and partition.
     fn read_topics(&mut self) {
         for n in 0..self.states.len() {
             let mut records = std::mem::take(&mut self.states[n].topic);
             records.sort_by_key(|(writer, _)| *writer);
             for (_, record) in records {
-                self.partition = self.plan.internal_partition(record.key.id);
+                (self.lane, self.partition) = (self.lanes[n], self.plan.internal_partition(record.key.id));
                 match self.plan.nodes[n].op {
                     Op::Regroup { .. } => self.aggregate_group(n, record),
                     Op::ForeignKey { .. } | Op::TableCopy(_) => self.update_table(n, record, record.new),
@@ -263,7 +272,10 @@ impl Model<'_> {
     }
 
     fn send(&mut self, n: usize, record: Record) {
-        self.states[n].topic.push((self.partition, record));
+        // The updates of a table keep their order, whichever lane causes them.
+        let is_stream = matches!(self.plan.nodes[n].op, Op::Repartition { .. });
+        let lane = if is_stream { self.lane } else { 0 };
+        self.states[n].topic.push(((lane, self.partition), record));
     }
 
     fn late(&mut self, n: usize, record: Record) {
