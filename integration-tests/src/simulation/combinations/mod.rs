@@ -197,11 +197,11 @@ impl Combination {
     }
 
     fn new(seed: u64, mut plan: Plan, mut results: Results) -> Self {
-        let violation = match plan.exact {
-            Some(_) => exact::edit_until_accepted(&mut plan)
+        let violation = match plan.is_only_exact() {
+            true => exact::edit_until_accepted(&mut plan)
                 .map(|edited| results = edited)
                 .err(),
-            None => None,
+            false => None,
         };
         Self {
             seed,
@@ -214,7 +214,11 @@ impl Combination {
     /// Returns a count of one for each edit, accepted risk and kind of input of an exact topology.
     pub fn outcomes(&self) -> BTreeMap<String, u64> {
         let outcomes = exact::outcomes(&self.plan, &self.results);
-        outcomes.into_iter().map(|outcome| (outcome, 1)).collect()
+        outcomes
+            .into_iter()
+            .filter(|_| self.plan.is_only_exact())
+            .map(|outcome| (outcome, 1))
+            .collect()
     }
 
     /// Returns the pairs of consecutive operators in the topology.
@@ -265,13 +269,11 @@ impl Combination {
             [live.1, backlog.1] = replay::compare(plan, [&live.0, &backlog.0], *seed)?;
         }
         if let Some(ingress) = ingress::Ingress::of(*seed, plan) {
+            let third = Self::new(*seed, ingress.apply(plan), results.clone());
             let case = Case {
                 seed: *seed,
-                plan: &Plan {
-                    ingress,
-                    ..plan.clone()
-                },
-                results,
+                plan: &third.plan,
+                results: &third.results,
                 // The timestamps of live input are ahead of the wall clock. A source connector or a join with a
                 // versioned global table would wait until the clock has reached them.
                 arrival: if ingress.rules || ingress.adapters {
@@ -280,7 +282,11 @@ impl Combination {
                     Arrival::Live
                 },
             };
-            (case.run(adjust, keeps_trace)).map_err(|violation| format!("{violation}, with {ingress:?}"))?;
+            let outcome = third
+                .violation
+                .clone()
+                .map_or_else(|| case.run(adjust, keeps_trace), Err);
+            outcome.map_err(|violation| describe(format!("{violation}, with {ingress:?}")))?;
         }
         Ok([live, backlog])
     }
