@@ -280,11 +280,13 @@ fn ordered_combinations_equal_the_model() {
 #[test]
 fn a_merge_with_misplaced_records_keeps_the_order_of_each_key() {
     run_without_failure(4_329_327_035_188..4_329_327_035_189);
+    run_without_failure(4_329_327_036_634..4_329_327_036_635);
 }
 
 #[test]
 fn an_input_precedes_its_own_results_in_a_repartition_topic() {
     run_without_failure(4_329_327_036_164..4_329_327_036_165);
+    run_without_failure(4_329_327_036_928..4_329_327_036_929);
 }
 
 #[test]
