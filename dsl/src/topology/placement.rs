@@ -10,10 +10,10 @@ use std::{
 };
 
 use super::{
-    OffsetReset, Risk, Subtopology, TopicRef, Topology,
+    OffsetReset, Subtopology, TopicRef, Topology,
     growth::stateful_inputs,
     node::{
-        Node, NodeKind, Role, ancestors, depth_first_upstream, descendants, internal_sink, is_internal, store_users,
+        Node, Role, ancestors, depth_first_upstream, descendants, internal_sink, is_internal, store_users,
         topic_readers, topics_read,
     },
     source_errors::own_errors,
@@ -82,7 +82,7 @@ impl Topology {
             return Vec::new();
         }
         let (mut keyed, sources) = (stateful_inputs(self, part), part.sources.iter().zip(&part.resets));
-        if !data.accepted.contains(&Risk::OutputOrder) {
+        if data.analysis.exact_rules.orders_output {
             keyed.extend(merged_into_output(&data.nodes, part));
         }
         let placed = sources.filter(|(topic, _)| !is_internal(topic) && keyed.contains(topic));
@@ -121,8 +121,7 @@ impl Topology {
 }
 
 fn merged_into_output(nodes: &[Node], part: &Subtopology) -> Vec<TopicRef> {
-    let is_output =
-        |n: &&usize| matches!(nodes[**n].kind, NodeKind::Sink { .. }) && internal_sink(&nodes[**n]).is_none();
+    let is_output = |n: &&usize| nodes[**n].is_sink() && internal_sink(&nodes[**n]).is_none();
     let outputs = part.nodes.iter().filter(is_output);
     let inputs = outputs.map(|n| topics_read(nodes, ancestors(nodes, *n)));
     inputs.filter(|topics| topics.len() > 1).flatten().collect()
