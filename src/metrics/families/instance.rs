@@ -3,8 +3,8 @@
 use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, integer};
 use crate::metrics::{MetricsReport, MetricsSnapshot, ThreadReport};
 
-pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
-    let metrics: [Metric<MetricsSnapshot>; 14] = [
+fn snapshot_counters() -> [Metric<MetricsSnapshot>; 15] {
+    [
         counter("processed", "records", "Records that went through the topology.", |c| {
             integer(c.records_processed)
         }),
@@ -69,9 +69,12 @@ pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport)
         counter("failed_threads", "", "Stream threads that ended with an error.", |c| {
             integer(c.failed_threads)
         }),
-    ];
+    ]
+}
+
+pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let instance = [(Labels::new(), report.counters)];
-    families.extend(metrics.iter().map(|metric| metric.to_family(&instance)));
+    families.extend(snapshot_counters().iter().map(|metric| metric.to_family(&instance)));
 
     let by_reason = report.dropped.iter();
     let by_reason: Vec<(Labels, u64)> = by_reason.map(|(r, n)| (vec![("reason", r.name().into())], n)).collect();

@@ -1,5 +1,7 @@
 //! The wait of strict order, with timestamps from the brokers and from the producers.
 
+use std::time::{Duration, Instant};
+
 use millstream::{cluster::memory::RequestKind, prelude::*};
 
 use crate::support::{
@@ -23,15 +25,17 @@ async fn start(timestamp_type: &str, topology: Topology) -> (TestEnv, KafkaStrea
     let mut env = TestEnv::new(&["in", "out"], 4);
     env.deadline += minutes(1);
     set_topic_config(&env.cluster, "in", "message.timestamp.type", timestamp_type);
-    let app = env.start(env.app().threads(2).commit_when_idle(true), topology).await;
+    let app = env
+        .start(env.app().stream_threads(2).commit_when_idle(true), topology)
+        .await;
     (env, app)
 }
 
 /// Writes a record whose value is its timestamp, and returns how long its result took.
 async fn round_trip(env: &TestEnv, partition: i32, time: i64) -> Duration {
-    let (mut writer, start) = (RawWriter::new(&env.cluster, "in"), std::time::Instant::now());
+    let (mut writer, start) = (RawWriter::new(&env.cluster, "in"), Instant::now());
     let results = env.read("out").len();
-    writer.send(partition, None, Some(&time.to_be_bytes()), Some(time));
+    writer.send(partition, Some(b"card"), Some(&time.to_be_bytes()), Some(time));
     writer.flush();
     env.until("the result arrives", || env.read("out").len() > results)
         .await;
