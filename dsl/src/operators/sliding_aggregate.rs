@@ -204,7 +204,9 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         let timestamp = input.record.timestamp;
         if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
-            if !contains_window(found, right_of_previous) && right_of_previous.end >= timestamp {
+            // If it ends at the record, it is also the left window. Kafka Streams then creates and forwards it twice.
+            let is_left = right_of_previous.end == timestamp && cx.time.has_event_time_settings.get();
+            if !contains_window(found, right_of_previous) && right_of_previous.end >= timestamp && !is_left {
                 self.update(cx, input, right_of_previous, BaseAggregate::Initial, buffer)?;
             }
         }

@@ -221,3 +221,25 @@ fn a_filter_omits_the_tombstones_of_rows_that_it_has_not_emitted() {
         [Some(7), None].map(|n| ("a".to_owned(), n))
     );
 }
+
+#[test]
+fn a_sliding_window_between_two_records_counts_once() {
+    let builder = StreamsBuilder::exact();
+    let windows = SlidingWindows::of(millis(10)).grace(millis(10));
+    let counts = builder
+        .stream::<String, i64>("in")
+        .group_by_key()
+        .windowed_by(windows)
+        .count();
+    counts
+        .group_by(|key, count| (key.window.start, *count))
+        .count()
+        .to_stream()
+        .to("out");
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+    for time in [711, 720, 731] {
+        driver.pipe_at("in", "card".to_owned(), 1_i64, time).unwrap();
+    }
+    let windows_by_start = std::collections::BTreeMap::from_iter(driver.read::<i64, i64>("out").unwrap());
+    assert_eq!(windows_by_start, [701, 710, 712, 721].map(|start| (start, 1)).into());
+}

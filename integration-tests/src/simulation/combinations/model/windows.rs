@@ -154,7 +154,7 @@ impl Model<'_> {
         let previous = before.or(ending_here).map(|row| row.time);
         if let Some(start) = previous.map(|previous| previous + 1)
             && starting_at(start).is_none()
-            && start + size >= time
+            && start + size > time
         {
             is_accepted |= self.add(arrival, key(start), None);
         }
