@@ -154,7 +154,8 @@ impl Model<'_> {
         let previous = before.or(ending_here).map(|row| row.time);
         if let Some(start) = previous.map(|previous| previous + 1)
             && starting_at(start).is_none()
-            && start + size > time
+            // By the rules of Kafka Streams, a window that also ends at the record is emitted twice.
+            && start + size >= time + i64::from(self.plan.ordered)
         {
             is_accepted |= self.add(arrival, key(start), None);
         }
