@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[non_exhaustive]
 pub enum StateError {
     /// Another process (or another instance in this one) uses the directory.
-    #[error("{} is locked by another instance; give every instance a state directory of its own", path.display())]
+    #[error("{} is locked by another instance; give every instance a state directory of its own with state_dir", path.display())]
     Locked {
         /// The locked directory.
         path: PathBuf,

@@ -43,7 +43,8 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Sets when results are emitted. Default: on every update.
     ///
     /// With [`OnWindowClose`](EmitStrategy::OnWindowClose), a result is emitted only when a later record advances
-    /// stream time, so the last windows stay open while the topic is idle. In a test, pipe one more record, with any
+    /// stream time, so the last windows stay open while the topic is idle, unless you set
+    /// [`close_when_idle`](crate::topology::EventTime::close_when_idle). In a test, pipe one more record, with any
     /// key, after the window end plus the grace period.
     ///
     /// ```

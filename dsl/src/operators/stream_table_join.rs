@@ -23,6 +23,10 @@ use super::{
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Joins each record with the table row for its key. A record without a matching row has no result.
     ///
+    /// The row is the current one when the record is processed. If timestamps are out of order within a partition,
+    /// that can differ from the row at the record's time. For that row, use a table with `Materialized::versioned` and
+    /// a [`Joined::grace`].
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

@@ -288,6 +288,9 @@ impl StreamsBuilder {
     /// input within [`max_delay`](EventTime::max_delay) its output is that of the sequential program. Every exception
     /// is counted and reported.
     ///
+    /// The *sequential program* merges all input partitions by timestamp and processes one record at a time. It does
+    /// not sort a partition: records that are out of order there keep their order, and need a grace period.
+    ///
     /// It implies exactly-once, committed input, [strict order](EventTime::ordered), a
     /// [`max_ahead`](Consumed::max_ahead) of one minute, and a repartition between a key change and `to` or a processor
     /// with a store. Windows must state their grace period. [`build`](Self::build) refuses whatever else can give a wrong

@@ -13,6 +13,8 @@ const TOLERANCE_MS: i64 = 1_000;
 
 const MESSAGE: &str = "a record is ahead of those that follow it, which are late if the grace period is shorter than the \
                        difference; if its timestamp is wrong, correct the producer's clock or lower Consumed::max_ahead";
+const PAST_MESSAGE: &str = "timestamps are out of order within a partition, which is processed in offset order; a window needs a grace \
+    period that covers the difference, and Consumed::max_ahead rejects wrong timestamps";
 
 /// Follows the timestamps of one source in one task.
 #[derive(Default)]
@@ -53,7 +55,7 @@ impl Disorder {
         // In the past, a wrong timestamp looks like input that is merely out of order.
         match is_future {
             true => repeats::warn_times(count, MESSAGE, location),
-            false => tracing::info!(count, location, "{MESSAGE}"),
+            false => tracing::info!(count, location, "{PAST_MESSAGE}"),
         }
     }
 }
