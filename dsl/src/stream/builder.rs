@@ -279,6 +279,11 @@ impl StreamsBuilder {
         inner.event_time_site = CallSite::caller();
     }
 
+    /// Returns whether the builder came from [`exact`](Self::exact).
+    ///
+    /// ```
+    /// assert!(millstream_dsl::stream::StreamsBuilder::exact().is_exact());
+    /// ```
     #[doc(hidden)]
     pub fn is_exact(&self) -> bool {
         self.inner.borrow().event_time.exact
