@@ -47,7 +47,7 @@ use crate::{
         },
         topology::changes::manifest_of,
     },
-    error::{ErrorKind, Result},
+    error::{Error, ErrorKind, Result},
     metrics::counters::Metrics,
     state::StateEngine,
 };
@@ -175,6 +175,16 @@ impl Startup {
         }
     }
 
+    /// Adds what would reject the version after the other instances have stopped, so that nobody stops them in vain.
+    async fn with_later_rejections(&mut self, session: &mut Session<'_>, error: Error) -> Error {
+        let planner = |cx: Context<'_>| plan::plan(Context { is_dry_run: true, ..cx });
+        let plan = self.plan(session, planner, |_| true).await;
+        match plan.ok().and_then(|plan| plan.rejection()) {
+            Some(rejection) if rejection.kind() == error.kind() => rejection.and(&error),
+            _ => error,
+        }
+    }
+
     /// Plans until a plan is rejected or completely applied.
     async fn deploy(&mut self, session: &mut Session<'_>) -> Result<(Plan, Recorded)> {
         let (mut waits_since, mut fails_since, mut has_awaited_join, mut remover) = (None, None, false, None);
@@ -190,7 +200,9 @@ impl Startup {
                 if remover.is_none() && !session.config.group.is_classic() {
                     remover = remove_predecessor(session);
                 }
-                session.back_off(&mut waits_since, timeout, error).await?;
+                if let Err(error) = session.back_off(&mut waits_since, timeout, error).await {
+                    return Err(self.with_later_rejections(session, error).await);
+                }
                 continue;
             }
             if plan.assumes_no_other_version && !std::mem::replace(&mut has_awaited_join, true) {

@@ -317,3 +317,26 @@ async fn unprocessed_records_behind_an_open_transaction_reveal_a_new_key_field()
         "its rows cannot move",
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_beside_the_previous_version_names_the_rejection_that_a_stop_would_not_remove() {
+    let env = crate::support::site::TestEnv::new(&["in", "out"], 3);
+    env.cluster.write("in", StringSerde, StringSerde, payments()).unwrap();
+    let shape = Shape {
+        ordered: true,
+        ..Shape::default()
+    };
+    let app = env.start(env.app(), old(shape)).await;
+    app.until_caught_up(minutes(1)).await.unwrap();
+    let (dir, changed) = (
+        tempfile::tempdir().unwrap(),
+        new(Shape {
+            second_store: true,
+            ..shape
+        }),
+    );
+    let second = env.app().state_dir(dir.path()).startup_timeout(seconds(2));
+    let error = second.start_on(env.cluster.clone(), changed).await.err().unwrap();
+    crate::support::assert_error(&error, ErrorKind::TopologyChanged, "its rows cannot move");
+    crate::support::close(app).await;
+}

@@ -104,7 +104,12 @@ fn fate(cx: Context<'_>, plan: &Plan, store: &StoreDefinition) -> Known<String> 
     Ok(if plan.rejects(name) {
         "rejected".to_owned()
     } else if !migrations.is_empty() {
-        format!("migrated; {}", migrations.join("; "))
+        let verdict = if plan.rejections.is_empty() {
+            "migrated"
+        } else {
+            "would need a migration"
+        };
+        format!("{verdict}; {}", migrations.join("; "))
     } else if cx.facts.has_records(changelog.as_ref())? {
         "kept".to_owned()
     } else if let Some(topic) = &store.source_changelog {
@@ -178,7 +183,13 @@ impl fmt::Display for DeploymentPlan {
             ),
             (
                 "No rolling restart",
-                Vec::from_iter(self.wait.iter().map(|error| error.message().to_owned())),
+                // Stopping the running version does not help a rejected one.
+                Vec::from_iter(
+                    self.wait
+                        .iter()
+                        .filter(|_| self.rejections.is_empty())
+                        .map(|error| error.message().to_owned()),
+                ),
             ),
         ];
         for (heading, lines) in reasons
