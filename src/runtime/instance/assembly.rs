@@ -35,7 +35,7 @@ use crate::{
             state_machine::{State, ThreadState},
             stop_flags::UncaughtAction,
         },
-        stream::{StreamThread, ThreadContext},
+        stream::{KeyRoutes, StreamThread, ThreadContext},
     },
     task::{LimitLookup, Output, ProducerFactory, SizeLimits},
 };
@@ -290,6 +290,7 @@ impl StreamThreadFactory {
             waker,
             on_error: b.on_error.clone(),
             sources: b.sources.clone(),
+            key_routes: KeyRoutes::new(&b.topology, &b.config.application_id),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
     }

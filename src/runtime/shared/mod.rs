@@ -6,6 +6,7 @@ pub(crate) mod connectors;
 pub(crate) mod link;
 pub(crate) mod patterns;
 pub(crate) mod preparations;
+pub(super) mod routes;
 pub(crate) mod source_counts;
 pub(crate) mod stall;
 pub(crate) mod state_machine;

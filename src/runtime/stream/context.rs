@@ -43,6 +43,7 @@ pub(crate) struct ThreadContext {
     pub(crate) waker: Arc<dyn Waker>,
     pub(crate) on_error: ErrorHandler,
     pub(crate) sources: Arc<SourceCounts>,
+    pub(crate) key_routes: super::KeyRoutes,
 }
 
 /// The shared handles of a stream thread. Each component of the thread, such as its `Committer`, keeps a copy.

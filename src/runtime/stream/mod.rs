@@ -6,6 +6,7 @@
 mod committer;
 mod context;
 mod executor;
+mod key_routes;
 mod offsets;
 mod shutdown;
 mod tasks;
@@ -16,6 +17,7 @@ use committer::{CommitPurpose, Committer, Participants, Recovery};
 pub(crate) use context::ThreadContext;
 use context::ThreadHandles;
 use executor::{Interleaving, LONGEST_ROUND, RoundOutcome, TaskExecutor};
+pub(crate) use key_routes::KeyRoutes;
 use shutdown::Shutdown;
 pub(crate) use tasks::task_build_error;
 use tasks::{RequiredCommit, TaskManager};

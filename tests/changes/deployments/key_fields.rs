@@ -23,6 +23,7 @@ struct OldMerchant {
 
 #[derive(Clone, Copy, Default)]
 struct Shape {
+    exact: bool,
     ordered: bool,
     rolling: bool,
     second_store: bool,
@@ -33,7 +34,11 @@ fn topology<K>(shape: Shape, key: fn(String) -> K) -> Topology
 where
     K: Clone + Serialize + serde::de::DeserializeOwned + Send + Sync + 'static,
 {
-    let builder = StreamsBuilder::new();
+    let builder = if shape.exact {
+        StreamsBuilder::exact()
+    } else {
+        StreamsBuilder::new()
+    };
     if shape.ordered {
         builder.event_time(EventTime::ordered());
     }
@@ -339,4 +344,29 @@ async fn a_start_beside_the_previous_version_names_the_rejection_that_a_stop_wou
     let error = second.start_on(env.cluster.clone(), changed).await.err().unwrap();
     crate::support::assert_error(&error, ErrorKind::TopologyChanged, "its rows cannot move");
     crate::support::close(app).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_encodings_that_start_on_empty_stores_stop_an_exact_topology() {
+    let (env, dir) = (
+        crate::support::site::TestEnv::new(&["in", "out"], 4),
+        tempfile::tempdir().unwrap(),
+    );
+    let shape = Shape {
+        exact: true,
+        ..Shape::default()
+    };
+    let apps = [
+        env.start(env.app(), old(shape)).await,
+        env.start(env.app().state_dir(dir.path()), new(shape)).await,
+    ];
+    crate::support::until("an instance stops", || {
+        if apps.iter().all(|app| app.metrics().tasks_restored > 0) {
+            env.cluster.write("in", StringSerde, StringSerde, payments()).unwrap();
+        }
+        apps.iter().any(|app| app.error().is_some())
+    })
+    .await;
+    let error = apps.iter().find_map(KafkaStreams::error).unwrap();
+    crate::support::assert_error(&error, ErrorKind::TopologyChanged, "key encoding");
 }

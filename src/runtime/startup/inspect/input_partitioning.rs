@@ -3,12 +3,13 @@
 //! Early releases partitioned by the key bytes of the input record, not by the application's own encoding of the key. A
 //! sub-topology that depends on this keeps the old partitioning, and its tasks record that in their offset metadata.
 
-use super::survey::{PlacementSurvey, routed_stores};
+use super::survey::PlacementSurvey;
 use crate::{
     dsl::{engine::Subtopology, topology::changes},
     error::{Error, ErrorKind},
     runtime::{
         io::retry::AttemptResult,
+        shared::routes::routed_stores,
         startup::{facts::Placement, session::Session},
     },
     task::{MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks},

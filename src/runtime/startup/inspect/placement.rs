@@ -1,9 +1,6 @@
 //! Finds the rows that a new key encoding hashes to other partitions of a repartition topic.
 
-use super::{
-    input_partitioning,
-    survey::{PlacementSurvey, routed_stores},
-};
+use super::{input_partitioning, survey::PlacementSurvey};
 use crate::{
     cluster::TaskId,
     dsl::engine::{Subtopology, Topology},
@@ -12,7 +9,7 @@ use crate::{
     runtime::{
         io::retry::AttemptResult,
         restore::updater::open_database,
-        shared::topology::internal_names,
+        shared::{routes::routed_stores, topology::internal_names},
         startup::{
             facts::{MisplacedRows, Placement},
             session::Session,

@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    panic::{AssertUnwindSafe, catch_unwind},
 };
 
 use crate::{
@@ -16,10 +15,13 @@ use crate::{
         engine::{Subtopology, TopicRef, Topology, murmur2},
         topology::{KeyRoute, StoreKeys, changes},
     },
-    restore::{Finding, PlacementScan, keys::keyed_stores},
+    restore::{Finding, PlacementScan},
     runtime::{
         io::retry::AttemptResult,
-        shared::topology::{external_names, internal_names},
+        shared::{
+            routes::partition_key,
+            topology::{external_names, internal_names},
+        },
         startup::session::{Bounds, Offsets, Session, count_in, partitions_of, tails},
     },
     task::{has_checked_keys, held_records, order::is_marker, partition_of},
@@ -337,27 +339,4 @@ impl<'a> PlacementSurvey<'a> {
         }
         external_names(topics).collect()
     }
-}
-
-/// Finds the stores whose rows are partitioned by a repartition topic. Returns the logged stores, each with the
-/// name of its changelog, and the unlogged stores that are kept on disk.
-pub(super) fn routed_stores(
-    topology: &Topology,
-    subtopology: &Subtopology,
-    id: &str,
-) -> (Vec<(StoreKeys, String)>, Vec<StoreKeys>) {
-    let (mut stores, mut unlogged) = (Vec::new(), Vec::new());
-    for store in &subtopology.stores {
-        let keys = keyed_stores(topology, id, [&store.spec]).pop();
-        match (keys.filter(|keys| keys.repartition_topic().is_some()), &store.changelog) {
-            (Some(keys), Some(changelog)) => stores.push((keys, changelog.full_name(id))),
-            (keys, _) => unlogged.extend(keys.filter(|keys| keys.spec.is_on_disk())),
-        }
-    }
-    (stores, unlogged)
-}
-
-/// Returns the bytes by which `key` is partitioned now, or `None` if it has another type or cannot be deserialized.
-fn partition_key(route: &KeyRoute, key: &[u8]) -> Option<Vec<u8>> {
-    catch_unwind(AssertUnwindSafe(|| route.partition_key(key))).ok()?.ok()?
 }

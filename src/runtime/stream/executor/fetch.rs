@@ -53,6 +53,7 @@ pub(super) fn fetch(
         let checked = check_log_continuity(task, consumer, cx, (input, &partition), fetched);
         match checked.map_err(|e| e.task(task.name().clone()))? {
             Ok(Fetched::Records(records)) => {
+                cx.key_routes.check(&partition, &*records, &cx.views)?;
                 if let Some(misplaced) = task.add_records(input, records)?
                     && let Some(subtopology) = find_subtopology(&cx.topology, task.id().subtopology)
                 {
