@@ -175,7 +175,7 @@ impl Startup {
         }
     }
 
-    /// Adds what would reject the version after the other instances have stopped, so that nobody stops them in vain.
+    /// Adds what would reject the version after the other instances have stopped, so that they are not stopped in vain.
     async fn with_later_rejections(&mut self, session: &mut Session<'_>, error: Error) -> Error {
         let planner = |cx: Context<'_>| plan::plan(Context { is_dry_run: true, ..cx });
         let plan = self.plan(session, planner, |_| true).await;
