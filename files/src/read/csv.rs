@@ -90,8 +90,8 @@ impl Source for CsvSource {
         &self.names
     }
 
-    fn names_may_be_data(&self) -> bool {
-        true
+    fn header_row(&self) -> Option<&[String]> {
+        Some(&self.names)
     }
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {

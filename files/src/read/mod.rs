@@ -4,11 +4,13 @@ mod cell;
 mod csv;
 mod deserializer;
 mod dialect;
+mod directory;
 mod json;
 mod merge;
 mod number;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod partitions;
 mod paths;
 pub(crate) mod records;
 mod settings;

@@ -20,9 +20,11 @@ use parquet::{
     basic::Type,
     errors::ParquetError,
 };
-use percent_encoding::percent_decode_str;
 
-use super::{binding::Bindings, cell::Cell, number::DecimalMark, settings::Settings, source::Source, text::too_wide};
+use super::{
+    binding::Bindings, cell::Cell, number::DecimalMark, partitions::partition_columns, settings::Settings,
+    source::Source, text::too_wide,
+};
 use crate::{
     MAX_COLUMNS,
     problem::{EXPORT_AGAIN, Problem},
@@ -39,8 +41,6 @@ pub(super) struct ParquetSource {
     projection: Vec<usize>,
     /// The arrays of the current batch, indexed by the column's position in the file. `None` for an unused column.
     columns: Vec<Option<ArrayRef>>,
-    /// The values of the columns from `partition_columns`. In `names`, these columns follow the file's own columns.
-    partition_values: Vec<Option<String>>,
     /// The decimal mark of each column. Unless the user has set it, a text column's first batch determines it.
     decimal_marks: Vec<Option<DecimalMark>>,
     batch_rows: usize,
@@ -56,19 +56,14 @@ impl ParquetSource {
         let file = File::open(path).map_err(Problem::read_error)?;
         let total_bytes = file.metadata().map_err(Problem::read_error)?.len();
         let metadata = catch_decoder_failure(|| metadata(&file))?;
-        let mut names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
+        let names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
         if names.len() > MAX_COLUMNS {
             return Err(too_wide());
         }
-        let (width, mut partition_values) = (names.len(), Vec::new());
-        for (name, value) in partition_columns(path) {
-            if !names.contains(&name) {
-                names.push(name);
-                partition_values.push(value);
-            }
-        }
+        let (width, mut all_names) = (names.len(), names.clone());
+        all_names.extend(partition_columns(path, &names).into_iter().map(|(name, _)| name));
         // Ignore a missing column here. Decoding the first row reports it, and a file without rows is not an error.
-        let mut projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
+        let mut projection = Bindings::new(&all_names, settings).map_or(Vec::new(), |bindings| bindings.columns());
         projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
         let groups = metadata.metadata().row_groups().iter();
@@ -77,7 +72,6 @@ impl ParquetSource {
         Ok(Self {
             batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
             columns: vec![None; width],
-            partition_values,
             decimal_marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
             names,
             projection,
@@ -88,19 +82,6 @@ impl ParquetSource {
             total_bytes,
         })
     }
-}
-
-/// Returns the Hive-style partition columns in a path such as `day=1/shop=A/0.parquet`, innermost directory first.
-fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String>)> {
-    let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let directories = path.ancestors().skip(1).filter_map(|path| path.file_name()?.to_str());
-    let columns = directories.filter_map(|name| name.split_once('='));
-    columns.map(move |(name, value)| {
-        (
-            decoded(name),
-            (value != "__HIVE_DEFAULT_PARTITION__").then(|| decoded(value)),
-        )
-    })
 }
 
 /// Loads the metadata. The embedded Arrow schema is ignored, so that each Parquet type always maps to the same Arrow
@@ -175,11 +156,7 @@ impl Source for ParquetSource {
     }
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
-        let Some(column) = self.columns.get(index) else {
-            let value = self.partition_values[index - self.columns.len()].as_deref();
-            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, DecimalMark::LikelyPoint)));
-        };
-        let column = column.as_deref();
+        let column = self.columns.get(index).and_then(Option::as_deref);
         let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;
         Ok(match (cell(column, self.index)?, self.decimal_marks[index]) {
             (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),

@@ -10,6 +10,7 @@ use super::{
     csv::CsvSource,
     deserializer::{CellDeserializer, Entries, RowDeserializer},
     json::{self, JsonSource},
+    partitions::with_partition_columns,
     settings::Settings,
     shape::Shape,
 };
@@ -21,9 +22,9 @@ pub(super) trait Source: Send {
     fn advance(&mut self) -> Result<bool, Problem>;
     fn names(&self) -> &[String];
 
-    /// Returns true if `names` was read from a row of the file, as in CSV. Without a header, that row is really data.
-    fn names_may_be_data(&self) -> bool {
-        false
+    /// Returns the names that were read from a row of the file, as in CSV. Without a header, that row is really data.
+    fn header_row(&self) -> Option<&[String]> {
+        None
     }
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem>;
     /// Returns the position of the current row, such as `line 7`.
@@ -44,14 +45,15 @@ pub(super) trait Source: Send {
 pub(super) fn open(path: &Path, settings: &Settings) -> Result<Box<dyn Source>, Problem> {
     let format = settings.format.map_or_else(|| Format::from_extension(path), Ok)?;
     settings.check(format)?;
-    Ok(match format {
+    let file: Box<dyn Source> = match format {
         Format::Csv => Box::new(CsvSource::open(path, settings)?),
         Format::JsonLines => Box::new(JsonSource::open(path, settings.shape)?),
         #[cfg(feature = "parquet")]
         Format::Parquet => Box::new(super::parquet::ParquetSource::open(path, settings)?),
         #[cfg(not(feature = "parquet"))]
         Format::Parquet => return Err(crate::format::parquet_is_disabled()),
-    })
+    };
+    Ok(with_partition_columns(file, path))
 }
 
 pub(super) type Function<V, T> = Box<dyn Fn(&V) -> T + Send>;
@@ -181,9 +183,9 @@ impl Reader {
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
             let expected = settings.expected_names();
             let is_known = |name: &str| expected.iter().any(|other| same_name(name, other));
-            let listed = match self.source.names_may_be_data() {
-                true => list_columns(names, is_known),
-                false => Some(join_columns(names)),
+            let listed = match self.source.header_row() {
+                Some(header) => list_columns(header, is_known),
+                None => Some(join_columns(names)),
             };
             let options = [&settings.key_column, &settings.time_column, &settings.tombstone_column];
             let advice = match options.iter().any(|option| option.as_deref() == Some(name)) {

@@ -4,6 +4,8 @@
 mod bad_input;
 mod decoders;
 mod dialects;
+#[cfg(feature = "parquet")]
+mod exports;
 #[path = "../../../fuzz/replay.rs"]
 mod fuzz;
 #[cfg(feature = "zstd")]
