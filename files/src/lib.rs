@@ -28,7 +28,7 @@ mod write;
 #[cfg(feature = "parquet")]
 pub use format::Parquet;
 pub use format::{Csv, JsonLines};
-pub use read::{FileInput, list_columns};
+pub use read::{FileInput, Quoting, list_columns};
 pub use time::{TimeUnit, Timestamp};
 pub use write::FileOutput;
 

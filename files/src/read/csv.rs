@@ -12,6 +12,7 @@ use super::{
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
     number::DecimalMark,
+    quoting::{Quoting, unescape_postgres},
     records::Records,
     settings::Settings,
     source::Source,
@@ -25,6 +26,7 @@ use crate::{
 pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
     bytes_read: Arc<AtomicU64>,
+    quoting: Quoting,
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
@@ -37,15 +39,17 @@ impl CsvSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
         let mut text = Text::open(path)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
-        let mut records = Records::new(text.reader, dialect.delimiter, MAX_ROW_BYTES);
+        let mut records = Records::new(text.reader, dialect.delimiter, settings.quoting, MAX_ROW_BYTES);
         records.skip_lines(dialect.header_line - 1)?;
         records.advance()?;
+        records.quotes.result()?;
         let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
         Ok(Self {
             header_may_be_data: dialect.header_may_be_data,
             names: (0..records.used_width()).map(name).collect(),
             max_width: records.width(),
             records,
+            quoting: settings.quoting,
             bytes_read: text.bytes_read,
             decimal_marks: dialect.decimal_marks,
         })
@@ -58,7 +62,10 @@ impl CsvSource {
             Problem::file(format!("the file is truncated: {cause}"), EXPORT_AGAIN)
         } else if self.records.spans_lines {
             // A stray quote may have merged many rows into this record. This is fatal, so that none is skipped.
-            Problem::file(cause, "look for a quote that is not closed on this line")
+            Problem::file(
+                cause,
+                "look for a quote that is not closed on this line, or set `quoting`",
+            )
         } else {
             Problem::row(cause)
         }
@@ -68,6 +75,7 @@ impl CsvSource {
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
+            self.records.quotes.result()?;
             self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {
                 0 => {}
@@ -96,6 +104,12 @@ impl Source for CsvSource {
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
         let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
+        if self.quoting == Quoting::PostgresText
+            && text != "\\N"
+            && (text.contains('\\') || matches!(text, "" | "NULL" | "null"))
+        {
+            return Ok(Cell::Text(unescape_postgres(text)?.into()));
+        }
         Ok(Cell::Untyped(
             text,
             self.decimal_marks.get(index).copied().unwrap_or(DecimalMark::Unknown),

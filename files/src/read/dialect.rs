@@ -10,7 +10,7 @@ use super::{
     records::Records,
     settings::Settings,
 };
-use crate::{MAX_ROW_BYTES, VALUE_COLUMN, problem::Problem};
+use crate::{MAX_ROW_BYTES, Quoting, VALUE_COLUMN, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
@@ -42,7 +42,7 @@ impl Dialect {
         let mut best = None;
         let mut first_problem = None;
         for delimiter in delimiters {
-            let (rows, problem) = sample_rows(sample, delimiter, settings.header_line.unwrap_or(1));
+            let (rows, problem) = sample_rows(sample, delimiter, settings.quoting, settings.header_line.unwrap_or(1));
             let rows = Rc::new(rows);
             first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
@@ -106,8 +106,8 @@ fn no_header_error(sample: &[u8]) -> Problem {
 
 /// Parses the non-empty rows of `sample`, starting at `first_line`. A last row that the end of the sample cuts off is
 /// omitted. Also returns the parse error, if one ended the rows early.
-fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
-    let mut records = Records::new(sample, delimiter, MAX_ROW_BYTES);
+fn sample_rows(sample: &[u8], delimiter: u8, quoting: Quoting, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
+    let mut records = Records::new(sample, delimiter, quoting, MAX_ROW_BYTES);
     let mut rows = Vec::new();
     let mut read = || -> Result<(), Problem> {
         records.skip_lines(first_line.saturating_sub(1))?;

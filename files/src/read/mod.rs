@@ -12,6 +12,7 @@ mod number;
 mod parquet;
 mod partitions;
 mod paths;
+mod quoting;
 pub(crate) mod records;
 mod settings;
 mod shape;
@@ -30,7 +31,7 @@ use millstream::{
 };
 use serde::de::DeserializeOwned;
 
-pub use self::binding::list_columns;
+pub use self::{binding::list_columns, quoting::Quoting};
 use self::{
     merge::Merge,
     settings::Settings,
@@ -194,6 +195,12 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// Sets the line of the CSV header, counted from 1. By default, it is detected among the first 20 rows.
     pub fn header_line(mut self, line: u64) -> Self {
         self.decoder.settings.header_line = Some(line);
+        self
+    }
+
+    /// Sets how CSV fields are quoted. The default is [`Quoting::Doubled`]. Text after a closing quote ends the input.
+    pub fn quoting(mut self, quoting: Quoting) -> Self {
+        self.decoder.settings.quoting = quoting;
         self
     }
 

@@ -3,12 +3,17 @@ use std::io::BufRead;
 
 use csv_core::ReadRecordResult;
 
-use super::text::{too_long, too_wide};
+use super::{
+    quoting::{QuoteCheck, Quoting},
+    text::{too_long, too_wide},
+};
 use crate::{MAX_COLUMNS, problem::Problem};
 
 pub(crate) struct Records<R> {
     input: R,
     parser: csv_core::Reader,
+    /// The caller asks for the result, because a title above the header may have any quotes.
+    pub(super) quotes: QuoteCheck,
     max_bytes: usize,
     /// The current record's unquoted fields, concatenated. Field `i` ends at `ends[i]`, and there are `width` fields.
     bytes: Vec<u8>,
@@ -39,10 +44,11 @@ impl LineCounter {
 }
 
 impl<R: BufRead> Records<R> {
-    pub(crate) fn new(input: R, delimiter: u8, max_bytes: usize) -> Self {
+    pub(crate) fn new(input: R, delimiter: u8, quoting: Quoting, max_bytes: usize) -> Self {
         Self {
             input,
-            parser: csv_core::ReaderBuilder::new().delimiter(delimiter).build(),
+            parser: quoting.parser(delimiter),
+            quotes: QuoteCheck::new(quoting, delimiter),
             max_bytes,
             bytes: vec![0; 1024],
             ends: vec![0; 32],
@@ -89,6 +95,7 @@ impl<R: BufRead> Records<R> {
             return Ok(false);
         }
         self.line = self.lines.count + 1;
+        self.quotes.start_record();
         let mut length = 0;
         loop {
             let buffer = self.input.fill_buf().map_err(Problem::read_error)?;
@@ -98,10 +105,13 @@ impl<R: BufRead> Records<R> {
             let (bytes, ends) = (&mut self.bytes[length..], &mut self.ends[self.width..]);
             let (result, read, written, fields) = self.parser.read_record(buffer, bytes, ends);
             self.lines.add(&buffer[..read]);
+            self.quotes.add(&buffer[..read]);
             self.input.consume(if self.is_unterminated { 0 } else { read });
             (length, self.width) = (length + written, self.width + fields);
             if length > self.max_bytes {
-                return Err(too_long("look for a quote that is not closed on this line"));
+                return Err(too_long(
+                    "look for a quote that is not closed on this line, or set `quoting`",
+                ));
             }
             if self.width > MAX_COLUMNS {
                 return Err(too_wide());
@@ -117,7 +127,7 @@ impl<R: BufRead> Records<R> {
                 ReadRecordResult::InputEmpty | ReadRecordResult::End => {
                     return Err(Problem::file(
                         "the file ends inside quotes",
-                        "close the quote on this line or, if the file is truncated, export it again",
+                        "close the quote on this line, set `quoting` or, if the file is truncated, export it again",
                     ));
                 }
             }

@@ -1,6 +1,6 @@
 //! The options of a `FileInput`, and their validation.
 use super::shape::Shape;
-use crate::{VALUE_COLUMN, format::Format, problem::Problem, time::TimeParser};
+use crate::{Quoting, VALUE_COLUMN, format::Format, problem::Problem, time::TimeParser};
 
 #[derive(Default)]
 pub(super) struct Settings {
@@ -13,6 +13,7 @@ pub(super) struct Settings {
     /// The `(field, column)` pairs from `FileInput::column`, for fields that are read from a column with another name.
     pub(super) column_by_field: Vec<(String, String)>,
     pub(super) text_columns: Vec<String>,
+    pub(super) quoting: Quoting,
     pub(super) times: TimeParser,
     pub(super) delimiter: Option<char>,
     pub(super) decimal_mark: Option<char>,
@@ -38,10 +39,10 @@ impl Settings {
     }
 
     pub(super) fn check(&self, format: Format) -> Result<(), Problem> {
-        let has_csv_option = self.delimiter.is_some() || self.header_line.is_some();
+        let has_csv_option = self.delimiter.is_some() || self.header_line.is_some() || self.quoting != Quoting::Doubled;
         let is_unknown = |field: &str| self.shape != Shape::Map && !self.fields().contains(&field);
         let cause = if has_csv_option && format != Format::Csv {
-            "`delimiter` and `header_line` apply only to CSV".to_owned()
+            "`quoting`, `delimiter` and `header_line` apply only to CSV".to_owned()
         } else if self.decimal_mark.is_some() && format == Format::JsonLines {
             "`decimal_mark` applies only to CSV and to the text columns of Parquet".to_owned()
         } else if self.delimiter.is_some_and(|c| !c.is_ascii() || "\"\r\n".contains(c)) {

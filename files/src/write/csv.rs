@@ -7,7 +7,7 @@ use super::{
     temporary::{TemporaryFile, TextFile},
 };
 use crate::{
-    Timestamp,
+    Quoting, Timestamp,
     format::extension,
     problem::Problem,
     read::{records::Records, text::Text},
@@ -55,7 +55,7 @@ impl CsvEncoder {
         let Some(old) = old else {
             return Ok(());
         };
-        let mut records = Records::new(Text::open(&old.0)?.reader, self.delimiter, usize::MAX);
+        let mut records = Records::new(Text::open(&old.0)?.reader, self.delimiter, Quoting::Doubled, usize::MAX);
         records.advance()?;
         while records.advance()? {
             self.write_row(&old_indexes, |this, source| {

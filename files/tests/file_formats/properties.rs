@@ -12,7 +12,7 @@ const OUTPUTS: &[&str] = &[
     "o.parquet",
 ];
 
-fn config() -> ProptestConfig {
+pub(crate) fn config() -> ProptestConfig {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     ProptestConfig {
         rng_seed: RngSeed::Fixed(seed),

@@ -1,0 +1,121 @@
+//! The ways to quote a CSV field, and a check for malformed quoting, which `csv_core` accepts silently.
+use crate::problem::Problem;
+
+/// How a CSV file protects delimiters, quotes and line breaks in a field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Quoting {
+    /// A quoted field has `""` for a quote, as in RFC 4180.
+    #[default]
+    Doubled,
+    /// A quoted field has `\"` for a quote and `\\` for a backslash, as Spark writes by default.
+    Backslash,
+    /// Quotes and backslashes are ordinary characters.
+    None,
+    /// The default of PostgreSQL's `COPY TO`: no quotes, escapes such as `\t` and `\\`, and `\N` for null.
+    PostgresText,
+}
+
+impl Quoting {
+    fn has_quotes(self) -> bool {
+        matches!(self, Self::Doubled | Self::Backslash)
+    }
+
+    pub(super) fn parser(self, delimiter: u8) -> csv_core::Reader {
+        csv_core::ReaderBuilder::new()
+            .delimiter(delimiter)
+            .quoting(self.has_quotes())
+            .escape((self == Self::Backslash).then_some(b'\\'))
+            .build()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    FieldStart,
+    Unquoted,
+    Quoted,
+    Escaped,
+    Closed,
+    /// After a closing quote and blanks, with which some exports align their columns.
+    Padded,
+    Malformed,
+}
+
+/// Follows the raw bytes of one record.
+pub(super) struct QuoteCheck {
+    quoting: Quoting,
+    delimiter: u8,
+    state: State,
+}
+
+impl QuoteCheck {
+    pub(super) fn new(quoting: Quoting, delimiter: u8) -> Self {
+        Self {
+            quoting,
+            delimiter,
+            state: State::FieldStart,
+        }
+    }
+
+    pub(super) fn start_record(&mut self) {
+        self.state = State::FieldStart;
+    }
+
+    pub(super) fn add(&mut self, mut bytes: &[u8]) {
+        if !self.quoting.has_quotes() {
+            return;
+        }
+        // Most records have no quote, so only their last byte affects the state.
+        if self.state == State::FieldStart && !bytes.contains(&b'"') {
+            bytes = &bytes[bytes.len().saturating_sub(1)..];
+        }
+        for &byte in bytes {
+            self.state = match (self.state, byte) {
+                (State::Quoted, b'"') => State::Closed,
+                (State::Quoted, b'\\') if self.quoting == Quoting::Backslash => State::Escaped,
+                (State::Quoted, _) | (State::Escaped, b'"' | b'\\') | (State::FieldStart, b'"') => State::Quoted,
+                (State::Escaped | State::Malformed, _) => State::Malformed,
+                (State::Closed, b'"') if self.quoting == Quoting::Doubled => State::Quoted,
+                _ if byte == self.delimiter || matches!(byte, b'\r' | b'\n') => State::FieldStart,
+                (State::FieldStart | State::Unquoted, _) => State::Unquoted,
+                (State::Closed | State::Padded, b' ' | b'\t') => State::Padded,
+                (State::Closed | State::Padded, _) => State::Malformed,
+            };
+        }
+    }
+
+    /// The error is fatal, because it is unknown where the next row starts.
+    pub(super) fn result(&self) -> Result<(), Problem> {
+        let cause = match (self.state, self.quoting) {
+            (State::Malformed, Quoting::Doubled) => "text follows a closing quote",
+            (State::Malformed, _) => "text follows a closing quote, or a quoted field has an unknown escape",
+            _ => return Ok(()),
+        };
+        Err(Problem::setting(
+            cause,
+            "correct the row, or set `quoting`: Doubled, Backslash (Spark), None or PostgresText",
+        ))
+    }
+}
+
+/// Reverses the escapes that PostgreSQL's `COPY TO` writes.
+pub(super) fn unescape_postgres(text: &str) -> Result<String, Problem> {
+    let (mut plain, mut characters) = (String::with_capacity(text.len()), text.chars());
+    while let Some(character) = characters.next() {
+        plain.push(match character {
+            '\\' => match characters.next() {
+                Some('\\') => '\\',
+                Some('b') => '\x08',
+                Some('f') => '\x0c',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('t') => '\t',
+                Some('v') => '\x0b',
+                _ => return Err(Problem::row("the text has an unknown escape").with_advice("check `quoting`")),
+            },
+            other => other,
+        });
+    }
+    Ok(plain)
+}
