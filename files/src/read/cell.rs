@@ -5,7 +5,7 @@ use super::number::{self, DecimalMark};
 use crate::{Timestamp, problem::Problem, time::TimeParser};
 
 /// An `f64` represents every integer up to this magnitude exactly.
-const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
+pub(super) const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 #[derive(Debug)]
 #[cfg_attr(
@@ -27,6 +27,8 @@ pub(super) enum Cell<'a> {
     /// A value of a Parquet text column. The `DecimalMark` of its column is used if it is read as a number.
     TextWithMark(&'a str, DecimalMark),
     Bytes(&'a [u8]),
+    /// The 16 bytes of a Parquet UUID. It is text, unless the field asks for bytes.
+    Uuid(&'a [u8]),
     List(Vec<Cell<'a>>),
     Map(Vec<(Cell<'a>, Cell<'a>)>),
 }
@@ -68,6 +70,13 @@ impl<'a> Cell<'a> {
             Self::Int(value) => value.to_string(),
             Self::Float(value) => value.to_string(),
             Self::Time(ms) => Timestamp(*ms).to_string(),
+            Self::Uuid(bytes) => {
+                let mut text = format!("{:032x}", u128::from_be_bytes((*bytes).try_into().ok()?));
+                for index in [20, 16, 12, 8] {
+                    text.insert(index, '-');
+                }
+                text
+            }
             _ => return self.as_str().map(Cow::Borrowed),
         }))
     }

@@ -70,6 +70,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             Cell::Time(ms) => visitor.visit_i64(ms),
             Cell::Number(text) | Cell::Text(text) => visitor.visit_str(&text),
             Cell::Untyped(text, _) | Cell::TextWithMark(text, _) => visitor.visit_str(text),
+            uuid @ Cell::Uuid(_) => CellDeserializer(uuid, times).deserialize_str(visitor),
             // Older Parquet writers store strings as plain binary columns, so treat valid UTF-8 as a string.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),
@@ -103,7 +104,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
         }
     );
     deserialize!(deserialize_bytes deserialize_byte_buf => |this, visitor| match this.0 {
-        Cell::Bytes(bytes) => visitor.visit_bytes(bytes),
+        Cell::Bytes(bytes) | Cell::Uuid(bytes) => visitor.visit_bytes(bytes),
         _ => this.deserialize_any(visitor),
     });
     deserialize!(deserialize_option => |this, visitor| match this.0.is_null() {
@@ -111,7 +112,9 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
         false => visitor.visit_some(this),
     });
     deserialize!(deserialize_seq => |this, visitor| match this.0 {
-        Cell::Bytes(bytes) => SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor),
+        Cell::Bytes(bytes) | Cell::Uuid(bytes) => {
+            SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor)
+        }
         _ => this.deserialize_nested(&[], visitor),
     });
     deserialize!(deserialize_map => |this, visitor| this.deserialize_nested(&[], visitor));

@@ -6,6 +6,7 @@ mod deserializer;
 mod dialect;
 mod directory;
 mod json;
+mod key;
 mod merge;
 mod number;
 #[cfg(feature = "parquet")]
@@ -101,12 +102,14 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Reads the key from a column, which need not be a field of `V`. An empty value is a null key.
+    /// A text key such as `4.11111E+15` ends the input, because it has lost digits.
     pub fn key_column(mut self, name: impl Into<String>) -> Self
     where
         K: DeserializeOwned,
     {
-        self.decoder.settings.key_column = Some(name.into());
-        self.decoder.key = Key::Column(|cell| K::deserialize(cell));
+        let name = name.into();
+        self.decoder.settings.key_column = Some(name.clone());
+        self.decoder.key = Key::Column(key::KeyColumn::new(name));
         self
     }
 

@@ -17,7 +17,7 @@ use parquet::{
             ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
         },
     },
-    basic::Type,
+    basic::{LogicalType, Type},
     errors::ParquetError,
 };
 
@@ -39,6 +39,7 @@ pub(super) struct ParquetSource {
     batches: ParquetRecordBatchReader,
     names: Vec<String>,
     projection: Vec<usize>,
+    uuids: Uuids,
     /// The arrays of the current batch, indexed by the column's position in the file. `None` for an unused column.
     columns: Vec<Option<ArrayRef>>,
     /// The decimal mark of each column. Unless the user has set it, a text column's first batch determines it.
@@ -68,6 +69,9 @@ impl ParquetSource {
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
         let groups = metadata.metadata().row_groups().iter();
         let total_rows = groups.fold(0_u64, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()));
+        let leaves = metadata.parquet_schema().columns().iter();
+        let mut leaves = leaves.map(|leaf| leaf.logical_type_ref() == Some(&LogicalType::Uuid));
+        let uuids = Uuids::new(&DataType::Struct(metadata.schema().fields().clone()), &mut leaves);
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
         Ok(Self {
             batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
@@ -75,12 +79,37 @@ impl ParquetSource {
             decimal_marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
             names,
             projection,
+            uuids,
             batch_rows: 0,
             index: 0,
             row: 0,
             total_rows,
             total_bytes,
         })
+    }
+}
+
+/// Says which parts of a value are UUIDs. Their Arrow type is that of any other 16 bytes.
+enum Uuids {
+    Leaf(bool),
+    Fields(Vec<Uuids>),
+}
+
+impl Uuids {
+    /// `leaves` says for each primitive column of the file, in depth-first order, whether it is a UUID.
+    fn new(kind: &DataType, leaves: &mut dyn Iterator<Item = bool>) -> Self {
+        match kind {
+            DataType::Struct(fields) => Self::Fields(fields.iter().map(|f| Self::new(f.data_type(), leaves)).collect()),
+            DataType::List(item) | DataType::Map(item, _) => Self::new(item.data_type(), leaves),
+            _ => Self::Leaf(leaves.next() == Some(true)),
+        }
+    }
+
+    fn child(&self, index: usize) -> &Self {
+        match self {
+            Self::Fields(fields) => fields.get(index).unwrap_or(self),
+            Self::Leaf(_) => self,
+        }
     }
 }
 
@@ -158,10 +187,15 @@ impl Source for ParquetSource {
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
         let column = self.columns.get(index).and_then(Option::as_deref);
         let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;
-        Ok(match (cell(column, self.index)?, self.decimal_marks[index]) {
-            (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),
-            (other, _) => other,
-        })
+        Ok(
+            match (
+                cell(column, self.index, self.uuids.child(index))?,
+                self.decimal_marks[index],
+            ) {
+                (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),
+                (other, _) => other,
+            },
+        )
     }
 
     fn position(&self) -> String {
@@ -174,7 +208,7 @@ impl Source for ParquetSource {
     }
 }
 
-fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+fn cell<'a>(array: &'a dyn Array, row: usize, uuids: &Uuids) -> Result<Cell<'a>, Problem> {
     macro_rules! value {
         ($type:ty) => {
             array.as_primitive::<$type>().value(row)
@@ -211,25 +245,38 @@ fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
         DataType::Time64(TimeUnit::Nanosecond) => Cell::Int((value!(Time64NanosecondType) / 1_000_000).into()),
         DataType::Utf8 => Cell::Text(array.as_string::<i32>().value(row).into()),
         DataType::Binary => Cell::Bytes(array.as_binary::<i32>().value(row)),
+        DataType::FixedSizeBinary(16) if matches!(uuids, Uuids::Leaf(true)) => {
+            Cell::Uuid(array.as_fixed_size_binary().value(row))
+        }
         DataType::FixedSizeBinary(_) => Cell::Bytes(array.as_fixed_size_binary().value(row)),
-        _ => return nested_cell(array, row),
+        _ => return nested_cell(array, row, uuids),
     })
 }
 
-fn nested_cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+fn nested_cell<'a>(array: &'a dyn Array, row: usize, uuids: &Uuids) -> Result<Cell<'a>, Problem> {
     let range = |offsets: &[i32]| offsets[row] as usize..offsets[row + 1] as usize;
     if let Some(list) = array.as_list_opt::<i32>() {
-        let items = range(list.value_offsets()).map(|index| cell(list.values().as_ref(), index));
+        let items = range(list.value_offsets()).map(|index| cell(list.values().as_ref(), index, uuids));
         items.collect::<Result<_, _>>().map(Cell::List)
     } else if let Some(map) = array.as_map_opt() {
-        let entry = |index| Ok((cell(map.keys().as_ref(), index)?, cell(map.values().as_ref(), index)?));
+        let entry = |index| {
+            Ok((
+                cell(map.keys().as_ref(), index, uuids.child(0))?,
+                cell(map.values().as_ref(), index, uuids.child(1))?,
+            ))
+        };
         range(map.value_offsets())
             .map(entry)
             .collect::<Result<_, Problem>>()
             .map(Cell::Map)
     } else if let Some(group) = array.as_struct_opt() {
-        let fields = group.fields().iter().zip(group.columns());
-        let fields = fields.map(|(field, column)| Ok((Cell::Text(field.name().into()), cell(column.as_ref(), row)?)));
+        let fields = group.fields().iter().zip(group.columns()).enumerate();
+        let fields = fields.map(|(index, (field, column))| {
+            Ok((
+                Cell::Text(field.name().into()),
+                cell(column.as_ref(), row, uuids.child(index))?,
+            ))
+        });
         fields.collect::<Result<_, Problem>>().map(Cell::Map)
     } else {
         let cause = format!("the type {} is not supported", array.data_type());

@@ -10,6 +10,7 @@ use super::{
     csv::CsvSource,
     deserializer::{CellDeserializer, Entries, RowDeserializer},
     json::{self, JsonSource},
+    key::KeyColumn,
     partitions::with_partition_columns,
     settings::Settings,
     shape::Shape,
@@ -61,7 +62,7 @@ pub(super) type Function<V, T> = Box<dyn Fn(&V) -> T + Send>;
 pub(super) enum Key<V, K> {
     None,
     Function(Function<V, K>),
-    Column(fn(CellDeserializer<'_>) -> Result<K, Problem>),
+    Column(KeyColumn<K>),
 }
 
 /// Builds a typed row from the cells of a source.
@@ -87,10 +88,7 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
         let value = is_value_needed.then(|| self.value(source, bindings)).transpose()?;
         let key = match (&self.key, &bindings.key) {
             (Key::Function(key), _) => value.as_ref().map(key),
-            (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| match cell.0.is_null() {
-                true => Ok(None),
-                false => key(cell).map(Some),
-            })?,
+            (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| key.read(cell))?,
             _ => None,
         };
         let timestamp = match (self.time.as_ref().zip(value.as_ref()), &bindings.time) {

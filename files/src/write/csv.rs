@@ -85,7 +85,13 @@ impl CsvEncoder {
     fn write_text(&mut self, text: &[u8]) {
         let is_formula = matches!(text.first(), Some(b'\t' | b'\r'))
             || matches!(text.trim_ascii_start().first(), Some(b'=' | b'+' | b'-' | b'@'));
-        let prefix: &[u8] = if is_formula && !self.allows_formulas { b"'" } else { b"" };
+        // A sign and digits cannot run, and are often an identifier or a phone number.
+        let is_integer = matches!(text, [b'+' | b'-', _, ..]) && text[1..].iter().all(u8::is_ascii_digit);
+        let prefix: &[u8] = if is_formula && !is_integer && !self.allows_formulas {
+            b"'"
+        } else {
+            b""
+        };
         self.write_field(prefix, text);
     }
 

@@ -131,6 +131,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
 
     /// Writes CSV text unchanged. By default, `'` is prepended to text that starts with `=`, `+`, `-`, `@`, a tab or a
     /// carriage return, so that a spreadsheet does not evaluate it as a formula. The other formats never change text.
+    /// A sign that is followed only by digits is always written unchanged.
     pub fn allow_formulas(mut self) -> Self {
         self.allows_formulas = true;
         self

@@ -25,6 +25,8 @@ def plain(scalar):
     kind = scalar.type
     if not scalar.is_valid:
         return None
+    if isinstance(kind, pa.UuidType):
+        return str(scalar.as_py())
     if pa.types.is_dictionary(kind) or isinstance(kind, pa.BaseExtensionType):
         return plain(scalar.value)
     if pa.types.is_timestamp(kind) or pa.types.is_time(kind):
@@ -95,6 +97,7 @@ def write_types(directory):
     pq.write_table(table.slice(0, 0), directory / "pyarrow-empty.parquet")
     pl.from_arrow(table).write_parquet(directory / "polars.parquet")
     query = "SELECT *, uuid '00000000-0000-4000-8000-0000000000ff' AS id, '[1]'::JSON AS json FROM source"
+    query = f"SELECT *, {{'n': 1, 'ids': [id], 'by_name': MAP {{'a': id}}}} AS nested_ids FROM ({query})"
     for version in ("V1", "V2"):
         target = directory / f"duckdb-{version}.parquet"
         duckdb.connect().register("source", table).sql(f"COPY ({query}) TO '{target}' (PARQUET_VERSION {version})")

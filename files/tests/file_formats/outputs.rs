@@ -179,7 +179,7 @@ fn text_cannot_become_a_formula_unless_allowed() {
     write(FileOutput::create(folder.path("o.csv")), [row.clone()]).unwrap();
     assert_eq!(
         folder.text("o.csv"),
-        "'=h,b,c,d,e,f\n'=1+1,' @x,'-2,-2,\"'\t+1\",\"a;=1\"\n"
+        "'=h,b,c,d,e,f\n'=1+1,' @x,-2,-2,\"'\t+1\",\"a;=1\"\n"
     );
     write(FileOutput::create(folder.path("o.csv")).allow_formulas(), [row]).unwrap();
     assert_eq!(folder.text("o.csv"), "=h,b,c,d,e,f\n=1+1, @x,-2,-2,\"\t+1\",\"a;=1\"\n");

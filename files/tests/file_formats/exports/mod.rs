@@ -1,5 +1,6 @@
 //! Made-up files in the shapes that other tools export, and the helpers that their tests share.
 mod directories;
+mod identifiers;
 mod quotes;
 
 use std::{fmt::Debug, fs, path::PathBuf};
