@@ -1,5 +1,5 @@
 //! Matches the fields of the row type with the columns of a file. A `Binding` says which columns a field is read from.
-use super::{cell::Cell, number::FieldKind, settings::Settings, shape::Shape, source::Source};
+use super::{cell::Cell, nested, number::FieldKind, settings::Settings, shape::Shape, source::Source};
 use crate::{VALUE_COLUMN, problem::Problem};
 
 /// An error lists at most this many columns.
@@ -41,6 +41,14 @@ pub(super) enum Binding {
     Text(usize),
     /// A nested struct that is stored in flattened columns, such as `field.a` and `field.b`, as the CSV writer does.
     Group(Vec<(String, Binding)>),
+    /// A part of a column's value, such as `id` of the column `user`.
+    Nested {
+        index: usize,
+        path: Vec<String>,
+        may_be_omitted: bool,
+    },
+    /// A field of this name, which the current JSON row omits.
+    Omitted(String),
 }
 
 impl Binding {
@@ -52,6 +60,17 @@ impl Binding {
                 let text = cell.to_text().filter(|_| !cell.is_null()).map(|text| text.into_owned());
                 Ok(text.map_or(cell, |text| Cell::Text(text.into())))
             }
+            Self::Omitted(_) => Ok(Cell::Null),
+            Self::Nested {
+                index,
+                path,
+                may_be_omitted,
+            } => {
+                let found = nested::lookup(source.cell(*index)?, path)?;
+                found
+                    .or(may_be_omitted.then_some(Cell::Null))
+                    .ok_or_else(|| Problem::row("the field is missing"))
+            }
             Self::Group(members) => {
                 let mut entries = Vec::with_capacity(members.len());
                 for (name, binding) in members {
@@ -60,6 +79,16 @@ impl Binding {
                 let is_null = entries.iter().all(|(_, cell)| cell.is_null());
                 Ok(if is_null { Cell::Null } else { Cell::Map(entries) })
             }
+        }
+    }
+
+    /// Returns the name for an error message. The members of a group name themselves.
+    pub(super) fn name(&self, names: &[String]) -> Option<String> {
+        match self {
+            Self::Column(index) | Self::Text(index) => names.get(*index).cloned(),
+            Self::Nested { index, path, .. } => Some(format!("{}.{}", names.get(*index)?, path.join("."))),
+            Self::Omitted(name) => Some(name.clone()),
+            Self::Group(_) => None,
         }
     }
 
@@ -103,8 +132,12 @@ pub(super) struct Bindings {
 }
 
 impl Bindings {
-    pub(super) fn new(names: &[String], settings: &Settings) -> Result<Self, Problem> {
-        let required = |name: &String| find(names, name, &[])?.ok_or_else(|| Problem::missing(name));
+    pub(super) fn new(names: &[String], settings: &Settings, is_json: bool) -> Result<Self, Problem> {
+        let required = |name: &String| match find_named(names, name, settings.are_names_confirmed)? {
+            Some(binding) => Ok(binding),
+            None if is_json && settings.are_names_confirmed => Ok(Binding::Omitted(name.clone())),
+            None => Err(Problem::missing(name)),
+        };
         let mut fields = Vec::new();
         for (field, column) in &settings.column_by_field {
             fields.push((field.clone(), required(column)?));
@@ -118,6 +151,9 @@ impl Bindings {
             let bound_columns: Vec<_> = fields.iter().filter_map(|(_, binding)| index_of(binding)).collect();
             let mut seen = std::collections::BTreeSet::new();
             for (index, name) in names.iter().enumerate() {
+                if name.is_empty() && settings.column_names.is_some() {
+                    continue;
+                }
                 if !seen.insert(name) {
                     return Err(ambiguous(name));
                 }
@@ -127,7 +163,15 @@ impl Bindings {
             }
         }
         for name in &settings.text_columns {
-            let index = index_of(&required(name)?);
+            let index = match required(name)? {
+                Binding::Nested { .. } => {
+                    return Err(Problem::setting(
+                        format!("`text_column` cannot apply to the nested field `{name}`"),
+                        "read it into a `String` field instead",
+                    ));
+                }
+                binding => index_of(&binding),
+            };
             for (_, binding) in fields.iter_mut().filter(|(_, binding)| index_of(binding) == index) {
                 if let Binding::Column(index) = *binding {
                     *binding = Binding::Text(index);
@@ -154,6 +198,9 @@ impl Bindings {
         let mut columns = std::collections::BTreeSet::new();
         while let Some(binding) = pending.pop() {
             columns.extend(index_of(binding));
+            if let Binding::Nested { index, .. } = binding {
+                columns.insert(*index);
+            }
             if let Binding::Group(members) = binding {
                 pending.extend(members.iter().map(|(_, member)| member));
             }
@@ -170,8 +217,26 @@ impl Bindings {
 fn index_of(binding: &Binding) -> Option<usize> {
     match binding {
         Binding::Column(index) | Binding::Text(index) => Some(*index),
-        Binding::Group(_) => None,
+        _ => None,
     }
+}
+
+/// Finds what an option names: a column or, failing that, a part of one.
+pub(super) fn find_named(names: &[String], name: &str, may_be_omitted: bool) -> Result<Option<Binding>, Problem> {
+    if let Some(binding) = find(names, name, &[])? {
+        return Ok(Some(binding));
+    }
+    for (dot, _) in name.rmatch_indices('.') {
+        if let Some(Binding::Column(index)) = find(names, &name[..dot], &[])? {
+            let path = name[dot + 1..].split('.').map(str::to_owned).collect();
+            return Ok(Some(Binding::Nested {
+                index,
+                path,
+                may_be_omitted,
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// Finds the column for the field `wanted`. An exact match is preferred, then a `same_name` match, then a nested group.
@@ -192,7 +257,7 @@ fn find(names: &[String], wanted: &str, all_fields: &[&str]) -> Result<Option<Bi
     }
 }
 
-fn ambiguous(name: &str) -> Problem {
+pub(super) fn ambiguous(name: &str) -> Problem {
     Problem::setting(
         format!("several columns match the name `{name}`"),
         "rename one in the file, or give the exact name (`column`)",

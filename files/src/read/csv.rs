@@ -9,6 +9,7 @@ use std::{
 };
 
 use super::{
+    binding::same_name,
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
     number::DecimalMark,
@@ -27,6 +28,7 @@ pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
     bytes_read: Arc<AtomicU64>,
     quoting: Quoting,
+    is_windows_1252: bool,
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
@@ -40,14 +42,21 @@ impl CsvSource {
         let mut text = Text::open(path)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
         let mut records = Records::new(text.reader, dialect.delimiter, settings.quoting, MAX_ROW_BYTES);
-        records.skip_lines(dialect.header_line - 1)?;
-        records.advance()?;
-        records.quotes.result()?;
-        let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+        let (names, max_width) = match &settings.column_names {
+            Some(names) => {
+                records.skip_lines(dialect.header_line)?;
+                (names.clone(), names.len())
+            }
+            None => {
+                records.skip_lines(dialect.header_line - 1)?;
+                (read_header(&mut records, settings)?, records.width())
+            }
+        };
         Ok(Self {
             header_may_be_data: dialect.header_may_be_data,
-            names: (0..records.used_width()).map(name).collect(),
-            max_width: records.width(),
+            names,
+            max_width,
+            is_windows_1252: settings.is_windows_1252,
             records,
             quoting: settings.quoting,
             bytes_read: text.bytes_read,
@@ -72,10 +81,30 @@ impl CsvSource {
     }
 }
 
+fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Result<Vec<String>, Problem> {
+    records.advance()?;
+    records.quotes.result()?;
+    let is_guessed = records.decode_windows_1252() && !settings.is_windows_1252;
+    let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+    let names: Vec<_> = (0..records.used_width()).map(name).collect();
+    // If the guess is wrong, an optional field would silently find no column.
+    let is_lost = |wanted: &&str| !wanted.is_ascii() && !names.iter().any(|name| same_name(name, wanted));
+    match settings.expected_names().into_iter().find(is_lost) {
+        Some(wanted) if is_guessed => Err(Problem::setting(
+            format!("there is no column `{wanted}`, and the header's encoding is not UTF-8"),
+            "save the file as UTF-8 or, if it is in Windows-1252, call `windows_1252`",
+        )),
+        _ => Ok(names),
+    }
+}
+
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
             self.records.quotes.result()?;
+            if self.is_windows_1252 {
+                self.records.decode_windows_1252();
+            }
             self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {
                 0 => {}
@@ -88,7 +117,7 @@ impl Source for CsvSource {
         match self.header_may_be_data {
             true => Err(Problem::setting(
                 "the only row is not a header with the expected column names",
-                "add a header line, or give the columns' names (`column`)",
+                "add a header line, or give the columns' names (`column`, `column_names`)",
             )),
             false => Ok(false),
         }

@@ -21,6 +21,7 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
+    /// Counted from 1, or 0 if there is no header.
     pub(super) header_line: u64,
     /// True if the detected header may really be the first data row of a file without a header.
     pub(super) header_may_be_data: bool,
@@ -38,7 +39,14 @@ struct SampleRow {
 impl Dialect {
     pub(super) fn detect(sample: &[u8], settings: &Settings) -> Result<Self, Problem> {
         let expected = settings.expected_names();
-        let delimiters = settings.delimiter.map_or(DELIMITERS.to_vec(), |c| vec![c as u8]);
+        let delimiters = match settings.delimiter {
+            Some(delimiter) => vec![delimiter as u8],
+            None if settings.quoting == Quoting::PostgresText => vec![b'\t'],
+            None => DELIMITERS.to_vec(),
+        };
+        if let Some(names) = &settings.column_names {
+            return Self::for_width(names.len(), sample, &delimiters, settings);
+        }
         let mut best = None;
         let mut first_problem = None;
         for delimiter in delimiters {
@@ -92,6 +100,30 @@ impl Dialect {
             decimal_marks: decimal_marks(below, header.width, delimiter, settings),
         })
     }
+
+    /// Chooses the delimiter that gives most rows the width of `column_names`.
+    fn for_width(width: usize, sample: &[u8], delimiters: &[u8], settings: &Settings) -> Result<Self, Problem> {
+        let header_line = settings.header_line.unwrap_or(0);
+        let candidates = delimiters.iter().map(|&delimiter| {
+            let (rows, _) = sample_rows(sample, delimiter, settings.quoting, header_line.saturating_add(1));
+            let fitting = rows
+                .iter()
+                .filter(|row| row.width >= width && row.fields.len() <= width);
+            (fitting.count(), delimiter, rows)
+        });
+        match candidates.min_by_key(|(fitting, ..)| Reverse(*fitting)) {
+            Some((fitting, delimiter, rows)) if fitting > 0 || rows.is_empty() => Ok(Self {
+                delimiter,
+                header_line,
+                header_may_be_data: false,
+                decimal_marks: decimal_marks(&rows, width, delimiter, settings),
+            }),
+            _ => Err(Problem::setting(
+                format!("none of the first rows has the {width} fields of `column_names`"),
+                "give a name for each column, or set `delimiter` or `quoting`",
+            )),
+        }
+    }
 }
 
 fn no_header_error(sample: &[u8]) -> Problem {
@@ -99,7 +131,7 @@ fn no_header_error(sample: &[u8]) -> Problem {
         true => Problem::file("the file is empty", crate::problem::EXPORT_AGAIN),
         false => Problem::setting(
             format!("none of the first {HEADER_ROWS} rows is a header with column names"),
-            "add a header, or give its line (`header_line`)",
+            "add a header, or give its line (`header_line`) or the names (`column_names`)",
         ),
     }
 }
@@ -112,6 +144,7 @@ fn sample_rows(sample: &[u8], delimiter: u8, quoting: Quoting, first_line: u64) 
     let mut read = || -> Result<(), Problem> {
         records.skip_lines(first_line.saturating_sub(1))?;
         while rows.len() < SAMPLE_ROWS && records.advance()? {
+            records.decode_windows_1252();
             let is_truncated = records.is_unterminated && sample.len() == SAMPLE_BYTES && !rows.is_empty();
             let text = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
             let fields: Vec<_> = (0..records.used_width()).map(text).collect();

@@ -8,11 +8,13 @@ mod directory;
 mod json;
 mod key;
 mod merge;
+mod nested;
 mod number;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod partitions;
 mod paths;
+mod presence;
 mod quoting;
 pub(crate) mod records;
 mod settings;
@@ -45,6 +47,8 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 ///
 /// Each field of `V` is read from the column with the same name, ignoring case, spaces and punctuation. A value without
 /// fields, such as an `i64`, is read from the column `value`.
+/// In the options, a name such as `user.id` reaches into a nested value. A field that a JSON row omits is null, but a
+/// name that no row has is an error.
 /// Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
 /// The files are opened, and the options checked, when the first row is read.
 #[must_use]
@@ -207,6 +211,19 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
+    /// Names the columns of CSV without a header. An empty name skips its column. Together with
+    /// [`header_line`](Self::header_line), the names replace that line. Reading fails if their number fits no row.
+    pub fn column_names(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.decoder.settings.column_names = Some(names.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Reads CSV rows that are not valid UTF-8 as Windows-1252, which covers Latin-1. By default they are bad rows.
+    pub fn windows_1252(mut self) -> Self {
+        self.decoder.settings.is_windows_1252 = true;
+        self
+    }
+
     /// Returns the column names of the first file. For JSON Lines, these are the fields of its first row.
     ///
     /// # Errors
@@ -233,6 +250,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     fn read(&mut self) -> Result<Option<Row<K, V>>, InputError> {
         if self.files.is_none() {
             let paths = self.paths().map_err(InputError::Fatal)?;
+            self.decoder.settings.are_names_confirmed = presence::confirm_names(&paths, &self.decoder.settings)
+                .map_err(|problem| problem.into_input_error(self.pattern.display()))?;
             self.files = Some(Merge::new(paths, self.order == RowOrder::Sorted, &self.decoder)?);
         }
         let row = self

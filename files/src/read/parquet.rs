@@ -64,7 +64,8 @@ impl ParquetSource {
         let (width, mut all_names) = (names.len(), names.clone());
         all_names.extend(partition_columns(path, &names).into_iter().map(|(name, _)| name));
         // Ignore a missing column here. Decoding the first row reports it, and a file without rows is not an error.
-        let mut projection = Bindings::new(&all_names, settings).map_or(Vec::new(), |bindings| bindings.columns());
+        let mut projection =
+            Bindings::new(&all_names, settings, false).map_or(Vec::new(), |bindings| bindings.columns());
         projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
         let groups = metadata.metadata().row_groups().iter();

@@ -14,6 +14,10 @@ pub(super) struct Settings {
     pub(super) column_by_field: Vec<(String, String)>,
     pub(super) text_columns: Vec<String>,
     pub(super) quoting: Quoting,
+    /// Whether each name in the options occurs in some row. Only then does an omitted field count as null.
+    pub(super) are_names_confirmed: bool,
+    pub(super) column_names: Option<Vec<String>>,
+    pub(super) is_windows_1252: bool,
     pub(super) times: TimeParser,
     pub(super) delimiter: Option<char>,
     pub(super) decimal_mark: Option<char>,
@@ -30,19 +34,32 @@ impl Settings {
         }
     }
 
+    /// Returns the columns from which the options read a field, the key, the time or the tombstone flag.
+    pub(super) fn named_columns(&self) -> impl Iterator<Item = &String> {
+        let renamed = self.column_by_field.iter().map(|(_, column)| column);
+        renamed
+            .chain(&self.key_column)
+            .chain(&self.time_column)
+            .chain(&self.tombstone_column)
+    }
+
     /// Returns the names that a header is expected to have.
     pub(super) fn expected_names(&self) -> Vec<&str> {
-        let renamed = self.column_by_field.iter().map(|(_, column)| column);
-        let named = renamed.chain(&self.key_column).chain(&self.time_column);
-        let named = named.chain(&self.tombstone_column);
-        named.map(String::as_str).chain(self.fields().iter().copied()).collect()
+        self.named_columns()
+            .map(String::as_str)
+            .chain(self.fields().iter().copied())
+            .collect()
     }
 
     pub(super) fn check(&self, format: Format) -> Result<(), Problem> {
-        let has_csv_option = self.delimiter.is_some() || self.header_line.is_some() || self.quoting != Quoting::Doubled;
+        let has_csv_option = self.delimiter.is_some()
+            || self.header_line.is_some()
+            || self.quoting != Quoting::Doubled
+            || self.column_names.is_some()
+            || self.is_windows_1252;
         let is_unknown = |field: &str| self.shape != Shape::Map && !self.fields().contains(&field);
         let cause = if has_csv_option && format != Format::Csv {
-            "`quoting`, `delimiter` and `header_line` apply only to CSV".to_owned()
+            "`column_names`, `windows_1252`, `quoting`, `delimiter` and `header_line` apply only to CSV".to_owned()
         } else if self.decimal_mark.is_some() && format == Format::JsonLines {
             "`decimal_mark` applies only to CSV and to the text columns of Parquet".to_owned()
         } else if self.delimiter.is_some_and(|c| !c.is_ascii() || "\"\r\n".contains(c)) {

@@ -128,9 +128,9 @@ fn read<'a, T>(
     let value = binding
         .cell(source)
         .and_then(|cell| convert(CellDeserializer(cell, times)));
-    value.map_err(|problem| match binding {
-        Binding::Column(index) | Binding::Text(index) => problem.in_column(&source.names()[*index]),
-        Binding::Group(_) => problem,
+    value.map_err(|problem| match binding.name(source.names()) {
+        Some(name) => problem.in_column(&name),
+        None => problem,
     })
 }
 
@@ -169,7 +169,11 @@ impl Reader {
         }
         let bindings = match &mut self.bindings {
             Some(bindings) => bindings,
-            none => none.insert(Bindings::new(self.source.names(), &decoder.settings)?),
+            none => none.insert(Bindings::new(
+                self.source.names(),
+                &decoder.settings,
+                self.source.json_line().is_some(),
+            )?),
         };
         decoder.row(&*self.source, bindings).map(Some)
     }
@@ -196,14 +200,13 @@ impl Reader {
                 }
                 None => Problem::setting(
                     format!("there is no column `{name}`, and the header may be a row of data"),
-                    "add a header line, or give the column's name (`column`)",
+                    "add a header line or `column_names`, or give the column's name (`column`)",
                 ),
             };
         }
         for (field, binding) in self.bindings.iter().flat_map(|bindings| &bindings.fields) {
-            if let Binding::Column(index) | Binding::Text(index) = binding
-                && let Some(name) = names.get(*index)
-                && problem.rename_column(field, name)
+            if let Some(name) = binding.name(names)
+                && problem.rename_column(field, &name)
             {
                 break;
             }

@@ -138,8 +138,21 @@ impl Read for Utf16 {
     }
 }
 
+/// Decodes a byte of Windows-1252, which differs from the first 256 code points only in one range.
+pub(super) fn windows_1252(byte: u8) -> char {
+    const FROM_0X80: [char; 32] = [
+        '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}', '\u{90}', '‘',
+        '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
+    ];
+    match byte {
+        0x80..0xa0 => FROM_0X80[usize::from(byte - 0x80)],
+        _ => char::from(byte),
+    }
+}
+
 pub(super) fn not_unicode() -> Problem {
-    Problem::row("the text is neither UTF-8 nor UTF-16").with_advice("save the file as UTF-8")
+    Problem::row("the text is neither UTF-8 nor UTF-16")
+        .with_advice("save the file as UTF-8 or, for CSV in Windows-1252, call `windows_1252`")
 }
 
 pub(super) fn too_long(advice: &'static str) -> Problem {

@@ -1,6 +1,7 @@
 //! Made-up files in the shapes that other tools export, and the helpers that their tests share.
 mod directories;
 mod identifiers;
+mod names;
 mod quotes;
 
 use std::{fmt::Debug, fs, path::PathBuf};
