@@ -22,6 +22,8 @@ struct Details {
     column: Option<String>,
     /// The name of the missing field or column, if that is the cause of the error.
     missing: Option<String>,
+    /// Whether the field's type rejected `NA`, so that null is worth trying.
+    is_na: bool,
 }
 
 impl Problem {
@@ -32,6 +34,7 @@ impl Problem {
             advice,
             column: None,
             missing: None,
+            is_na: false,
         }))
     }
 
@@ -77,6 +80,15 @@ impl Problem {
     pub(crate) fn with_advice(mut self, advice: &'static str) -> Self {
         self.0.advice = advice;
         self
+    }
+
+    pub(crate) fn caused_by_na(mut self, is_na: bool) -> Self {
+        self.0.is_na = is_na;
+        self
+    }
+
+    pub(crate) fn is_na_in(&self, column: Option<&str>) -> bool {
+        self.0.is_na && self.0.column.as_deref() == column
     }
 
     /// Prepends a column name to the error's location. For example, `name` is `a`, and the column `b` becomes `a.b`.

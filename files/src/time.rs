@@ -194,11 +194,14 @@ impl TimeParser {
 /// Splits a decimal number into its whole part and its billionths. For example, `-1.5` gives `(-1, -500_000_000)`.
 fn split_decimal(text: &str) -> Option<(i128, i128)> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
-    let number = whole.parse().ok()?;
-    if fraction.contains(['e', 'E']) {
+    let has_signed_exponent = whole
+        .split_once(['e', 'E'])
+        .is_some_and(|(_, exponent)| exponent.starts_with(['+', '-']));
+    if has_signed_exponent || fraction.contains(['e', 'E']) {
         let float: f64 = text.parse().ok()?;
         return split_decimal(&float.to_string());
     }
+    let number = whole.parse().ok()?;
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }

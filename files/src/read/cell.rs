@@ -1,7 +1,10 @@
 //! A `Cell` is one value of a CSV, JSON or Parquet row. Its methods convert it to the type of the field that reads it.
 use std::borrow::Cow;
 
-use super::number::{self, DecimalMark};
+use super::{
+    notation::Notation,
+    number::{self, DecimalMark},
+};
 use crate::{Timestamp, problem::Problem, time::TimeParser};
 
 /// An `f64` represents every integer up to this magnitude exactly.
@@ -22,10 +25,10 @@ pub(super) enum Cell<'a> {
     /// Milliseconds since the epoch.
     Time(i64),
     Text(Cow<'a, str>),
-    /// A CSV field, whose type is unknown. The `DecimalMark` of its column is used if it is read as a number.
-    Untyped(&'a str, DecimalMark),
-    /// A value of a Parquet text column. The `DecimalMark` of its column is used if it is read as a number.
-    TextWithMark(&'a str, DecimalMark),
+    /// A CSV field, whose type is unknown. The `Notation` of its column is used if it is read as a number.
+    Untyped(&'a str, Notation),
+    /// A value of a Parquet text column. The `Notation` of its column is used if it is read as a number.
+    TextWithMark(&'a str, Notation),
     Bytes(&'a [u8]),
     /// The 16 bytes of a Parquet UUID. It is text, unless the field asks for bytes.
     Uuid(&'a [u8]),
@@ -38,10 +41,15 @@ impl<'a> Cell<'a> {
         matches!(self, Self::Null | Self::Untyped("" | "NULL" | "null" | "\\N", _))
     }
 
+    /// `NA` is null only where it cannot be a value. As text, it may mean Namibia.
+    fn is_na(&self) -> bool {
+        matches!(self, Self::Untyped("NA" | "N/A" | "n/a" | "#N/A" | "<NA>", _))
+    }
+
     pub(super) fn unexpected(&self, expected: &str) -> Problem {
         match self.is_null() {
             true => Problem::row(format!("expected {expected}, but the value is empty")),
-            false => Problem::row(format!("expected {expected}")),
+            false => Problem::row(format!("expected {expected}")).caused_by_na(self.is_na()),
         }
     }
 
@@ -84,10 +92,10 @@ impl<'a> Cell<'a> {
     fn normalized_number(&self) -> Result<Option<Cow<'_, str>>, Problem> {
         match self {
             Self::Number(text) => Ok(Some(Cow::Borrowed(text))),
-            Self::Untyped(text, mark) | Self::TextWithMark(text, mark) => number::normalize(text, *mark),
-            _ => self
-                .as_str()
-                .map_or(Ok(None), |text| number::normalize(text, DecimalMark::LikelyPoint)),
+            Self::Untyped(text, notation) | Self::TextWithMark(text, notation) => notation.normalize(text),
+            _ => self.as_str().map_or(Ok(None), |text| {
+                Notation::from(DecimalMark::LikelyPoint).normalize(text)
+            }),
         }
     }
 
@@ -143,7 +151,7 @@ impl<'a> Cell<'a> {
         match self {
             Self::Time(ms) => Ok(*ms),
             Self::Int(number) => times.parse_number(*number),
-            _ => match self.to_text().filter(|_| !self.is_null()) {
+            _ => match self.to_text().filter(|_| !self.is_null() && !self.is_na()) {
                 Some(text) => times.parse_text(&text),
                 None => Err(self.unexpected("a time")),
             },

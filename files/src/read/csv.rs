@@ -12,6 +12,7 @@ use super::{
     binding::same_name,
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
+    notation::Notation,
     number::DecimalMark,
     quoting::{Quoting, unescape_postgres},
     records::Records,
@@ -32,7 +33,7 @@ pub(super) struct CsvSource {
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
-    decimal_marks: Vec<DecimalMark>,
+    notations: Vec<Notation>,
     /// True if the header may really be a row of data. It becomes false when a non-empty row follows the header.
     header_may_be_data: bool,
 }
@@ -60,7 +61,7 @@ impl CsvSource {
             records,
             quoting: settings.quoting,
             bytes_read: text.bytes_read,
-            decimal_marks: dialect.decimal_marks,
+            notations: dialect.notations,
         })
     }
 
@@ -141,7 +142,10 @@ impl Source for CsvSource {
         }
         Ok(Cell::Untyped(
             text,
-            self.decimal_marks.get(index).copied().unwrap_or(DecimalMark::Unknown),
+            self.notations
+                .get(index)
+                .copied()
+                .unwrap_or(DecimalMark::Unknown.into()),
         ))
     }
 

@@ -6,6 +6,7 @@ use std::{cmp::Reverse, rc::Rc};
 
 use super::{
     binding::{is_header, same_name},
+    notation::Notation,
     number::{DecimalMark, FieldKind},
     records::Records,
     settings::Settings,
@@ -25,7 +26,7 @@ pub(super) struct Dialect {
     pub(super) header_line: u64,
     /// True if the detected header may really be the first data row of a file without a header.
     pub(super) header_may_be_data: bool,
-    pub(super) decimal_marks: Vec<DecimalMark>,
+    pub(super) notations: Vec<Notation>,
 }
 
 struct SampleRow {
@@ -97,7 +98,7 @@ impl Dialect {
             delimiter,
             header_line: header.line,
             header_may_be_data: !expected.is_empty() && !is_certain,
-            decimal_marks: decimal_marks(below, header.width, delimiter, settings),
+            notations: notations(below, header.width, delimiter, settings),
         })
     }
 
@@ -116,7 +117,7 @@ impl Dialect {
                 delimiter,
                 header_line,
                 header_may_be_data: false,
-                decimal_marks: decimal_marks(&rows, width, delimiter, settings),
+                notations: notations(&rows, width, delimiter, settings),
             }),
             _ => Err(Problem::setting(
                 format!("none of the first rows has the {width} fields of `column_names`"),
@@ -211,20 +212,19 @@ fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
         || row.fields.len() == 1 && row.width > 2
 }
 
-fn decimal_marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<DecimalMark> {
-    let mut marks = Vec::from_iter((0..width).map(|column| decimal_mark_of_column(rows, column, delimiter, settings)));
+fn notations(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<Notation> {
+    let mut columns = Vec::from_iter((0..width).map(|column| notation_of_column(rows, column, delimiter, settings)));
     // If any column has decimal commas, `1.000` in another column may mean 1000. So do not assume a decimal point.
-    if marks.contains(&DecimalMark::Seen(',')) {
-        let guessed = marks.iter_mut().filter(|mark| **mark == DecimalMark::LikelyPoint);
-        guessed.for_each(|mark| *mark = DecimalMark::Unknown);
+    if columns.iter().any(|column| column.mark == DecimalMark::Seen(',')) {
+        let guessed = columns
+            .iter_mut()
+            .filter(|column| column.mark == DecimalMark::LikelyPoint);
+        guessed.for_each(|column| column.mark = DecimalMark::Unknown);
     }
-    marks
+    columns
 }
 
-fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> DecimalMark {
-    if let Some(mark) = settings.decimal_mark {
-        return DecimalMark::Set(mark);
-    }
+fn notation_of_column(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> Notation {
     let values = rows.iter().filter_map(|row| row.fields.get(column));
     // Spreadsheets use `;` as the delimiter in locales with a decimal comma, so do not assume a decimal point then.
     let default = if delimiter == b';' {
@@ -232,5 +232,5 @@ fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, sett
     } else {
         DecimalMark::LikelyPoint
     };
-    DecimalMark::detect(values.map(String::as_str), default)
+    Notation::detect(values.map(String::as_str), settings.decimal_mark, default)
 }

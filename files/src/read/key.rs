@@ -51,7 +51,10 @@ impl<K> KeyColumn<K> {
                 }
             });
         }
-        (self.deserialize)(cell).map(Some)
+        match (self.deserialize)(cell) {
+            Err(problem) if problem.is_na_in(None) => Ok(None),
+            key => key.map(Some),
+        }
     }
 }
 

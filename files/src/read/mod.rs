@@ -9,6 +9,7 @@ mod json;
 mod key;
 mod merge;
 mod nested;
+mod notation;
 mod number;
 #[cfg(feature = "parquet")]
 mod parquet;

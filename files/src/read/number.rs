@@ -106,7 +106,14 @@ fn to_rust_syntax(text: &str, decimal: char) -> Option<Cow<'_, str>> {
 /// Parses the result of [`normalize`] as an integer. Accepts `12.0`, as many tools export nullable integers that way.
 pub(super) fn integer(plain: &str) -> Option<i128> {
     let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
-    fraction.bytes().all(|byte| byte == b'0').then(|| whole.parse().ok())?
+    let integer = whole.parse().ok().filter(|_| fraction.bytes().all(|byte| byte == b'0'));
+    integer.or_else(|| abbreviated_integer(plain))
+}
+
+/// R writes `1e+05` where that is shorter than the digits. A longer form, or a larger number, may have been rounded.
+fn abbreviated_integer(plain: &str) -> Option<i128> {
+    let float: f64 = plain.parse().ok().filter(|_| plain.contains("e+"))?;
+    (float.fract() == 0.0 && float.abs() < 1e11 && plain.len() < float.to_string().len()).then_some(float as i128)
 }
 
 /// Classifies a CSV field for header detection: it may look like a column name, like data, or like either.
@@ -137,6 +144,10 @@ impl FieldKind {
 /// Returns whether text of unknown type is a number, rather than a code such as `007`, `+4930`, `1e5` or an IP address.
 pub(super) fn looks_numeric(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
+    if let [b'1'..=b'9', b'e' | b'E', b'+' | b'-', exponent @ ..] = digits.as_bytes() {
+        // A code such as `1E-1234` would become zero.
+        return exponent.iter().all(u8::is_ascii_digit) && digits.parse().is_ok_and(|float: f64| float != 0.0);
+    }
     let has_mark = digits.contains(MARKS);
     let is_allowed = |c: char| c.is_ascii_digit() || (has_mark && ".,eE+-".contains(c));
     let is_padded = digits.starts_with('0') && digits[1..].starts_with(|c: char| c.is_ascii_digit());

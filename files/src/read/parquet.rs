@@ -22,8 +22,8 @@ use parquet::{
 };
 
 use super::{
-    binding::Bindings, cell::Cell, number::DecimalMark, partitions::partition_columns, settings::Settings,
-    source::Source, text::too_wide,
+    binding::Bindings, cell::Cell, notation::Notation, number::DecimalMark, partitions::partition_columns,
+    settings::Settings, source::Source, text::too_wide,
 };
 use crate::{
     MAX_COLUMNS,
@@ -42,8 +42,9 @@ pub(super) struct ParquetSource {
     uuids: Uuids,
     /// The arrays of the current batch, indexed by the column's position in the file. `None` for an unused column.
     columns: Vec<Option<ArrayRef>>,
-    /// The decimal mark of each column. Unless the user has set it, a text column's first batch determines it.
-    decimal_marks: Vec<Option<DecimalMark>>,
+    /// The notation of each text column, which its first batch determines.
+    notations: Vec<Option<Notation>>,
+    decimal_mark: Option<char>,
     batch_rows: usize,
     index: usize,
     /// The number of the current row in the file, counted from 1. `index` is the position of that row in its batch.
@@ -77,7 +78,8 @@ impl ParquetSource {
         Ok(Self {
             batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
             columns: vec![None; width],
-            decimal_marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
+            notations: vec![None; width],
+            decimal_mark: settings.decimal_mark,
             names,
             projection,
             uuids,
@@ -171,8 +173,8 @@ impl Source for ParquetSource {
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
                 if let Some(texts) = column.as_string_opt::<i32>() {
                     let sample = texts.iter().flatten().take(SAMPLE_ROWS);
-                    self.decimal_marks[index]
-                        .get_or_insert_with(|| DecimalMark::detect(sample, DecimalMark::LikelyPoint));
+                    self.notations[index]
+                        .get_or_insert_with(|| Notation::detect(sample, self.decimal_mark, DecimalMark::LikelyPoint));
                 }
                 self.columns[index] = Some(column.clone());
             }
@@ -191,7 +193,7 @@ impl Source for ParquetSource {
         Ok(
             match (
                 cell(column, self.index, self.uuids.child(index))?,
-                self.decimal_marks[index],
+                self.notations[index],
             ) {
                 (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),
                 (other, _) => other,

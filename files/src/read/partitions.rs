@@ -75,7 +75,7 @@ impl Source for Partitioned {
             return self.file.cell(index);
         };
         let value = self.values[index].as_deref();
-        Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, DecimalMark::LikelyPoint)))
+        Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, DecimalMark::LikelyPoint.into())))
     }
 
     fn position(&self) -> String {

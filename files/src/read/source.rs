@@ -109,12 +109,40 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
             (Shape::Single, Some(line)) if bindings.fields.is_empty() => {
                 V::deserialize(CellDeserializer(json::parse(line)?, times))
             }
-            (Shape::Single, _) => read(bindings.single_value()?, source, times, |cell| V::deserialize(cell)),
-            _ => {
-                let fields = bindings.fields.iter();
-                let cells = fields.map(|(name, binding)| (Cell::Text(name.into()), binding.cell(source)));
-                V::deserialize(RowDeserializer(Entries::new(cells, None, times)))
-            }
+            (Shape::Single, _) => read(bindings.single_value()?, source, times, |cell| {
+                match V::deserialize(cell) {
+                    Err(problem) if problem.is_na_in(None) => V::deserialize(CellDeserializer(Cell::Null, times)),
+                    value => value,
+                }
+            }),
+            _ => read_fields(&bindings.fields, source, times),
+        }
+    }
+}
+
+/// Serde does not reveal the type inside an `Option`. If a field rejects `NA`, the row is read again with a null.
+fn read_fields<V: DeserializeOwned>(
+    fields: &[(String, Binding)],
+    source: &dyn Source,
+    times: &TimeParser,
+) -> Result<V, Problem> {
+    let mut nulls: Vec<usize> = Vec::new();
+    loop {
+        let cells = fields.iter().enumerate().map(|(index, (name, binding))| {
+            let cell = if nulls.contains(&index) {
+                Ok(Cell::Null)
+            } else {
+                binding.cell(source)
+            };
+            (Cell::Text(name.into()), cell)
+        });
+        let problem = match V::deserialize(RowDeserializer(Entries::new(cells, None, times))) {
+            Ok(value) => return Ok(value),
+            Err(problem) => problem,
+        };
+        match fields.iter().position(|(name, _)| problem.is_na_in(Some(name))) {
+            Some(index) if !nulls.contains(&index) => nulls.push(index),
+            _ => return Err(problem),
         }
     }
 }

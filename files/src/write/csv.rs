@@ -118,6 +118,10 @@ impl CsvEncoder {
             Data::Unknown | Data::Struct(_) => Ok(()),
             Data::Bool(values) => write!(out, "{}", values[row]),
             Data::Int { values, .. } => write!(out, "{}", values[row]),
+            // Without a sign in its exponent, `1e16` would be read back as a code.
+            Data::Float(values) if values[row].abs() >= 1e16 => {
+                out.write_all(format!("{:?}", values[row]).replace('e', "e+").as_bytes())
+            }
             Data::Float(values) => write!(out, "{:?}", values[row]),
             Data::Time(values) => write!(out, "{}", Timestamp(values[row])),
             Data::Text { ends, bytes } => return self.write_text(&bytes[row_range(ends, row)]),

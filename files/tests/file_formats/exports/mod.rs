@@ -2,6 +2,7 @@
 mod directories;
 mod identifiers;
 mod names;
+mod numbers;
 mod quotes;
 
 use std::{fmt::Debug, fs, path::PathBuf};
