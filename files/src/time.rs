@@ -150,8 +150,17 @@ impl TimeParser {
     pub(crate) fn parse_text(&self, text: &str) -> Result<i64, Problem> {
         let text = text.trim();
         if let Some(format) = &self.format {
+            // Other columns may be in ISO 8601, unless the format says that such text has the day before the month.
+            let may_be_iso = || {
+                text.as_bytes().get(4) == Some(&b'-')
+                    && !["%Y-%d", "%Y-%-d", "%Y-%e"].iter().any(|start| format.contains(start))
+            };
             return parse_with_format(format, text)
-                .ok_or_else(|| Problem::row(format!("the time does not match `{format}`")));
+                .or_else(|| parse_iso_8601(text).filter(|_| may_be_iso()))
+                .ok_or_else(|| {
+                    Problem::row(format!("the time does not match `{format}`"))
+                        .with_advice("correct the row or `time_format`; a year of two digits needs `%y`")
+                });
         }
         if let Some((whole, billionths)) = split_decimal(text) {
             return self.epoch_to_ms(whole, billionths);
@@ -251,6 +260,13 @@ fn parse_with_format(format: &str, text: &str) -> Option<i64> {
     let parsed = strtime::parse(format, text).ok()?;
     if let Some(time) = parsed.timestamp() {
         return Some(time.as_millisecond());
+    }
+    // `%Y` accepts `25` as the year 25.
+    if parsed
+        .year()
+        .is_some_and(|year| (0..100).contains(&year) && !text.contains(&format!("{year:04}")))
+    {
+        return None;
     }
     // A zone name without an offset cannot be resolved, because this crate has no time zone database.
     if parsed.iana_time_zone().is_some() && parsed.offset().is_none() {

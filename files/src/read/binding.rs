@@ -128,6 +128,7 @@ pub(super) struct Bindings {
     pub(super) fields: Vec<(String, Binding)>,
     pub(super) key: Option<Binding>,
     pub(super) time: Option<Binding>,
+    pub(super) time_of_day: Option<Binding>,
     pub(super) tombstone: Option<Binding>,
 }
 
@@ -182,6 +183,7 @@ impl Bindings {
             fields,
             key: settings.key_column.as_ref().map(required).transpose()?,
             time: settings.time_column.as_ref().map(required).transpose()?,
+            time_of_day: settings.time_of_day_column.as_ref().map(required).transpose()?,
             tombstone: settings.tombstone_column.as_ref().map(required).transpose()?,
         })
     }
@@ -193,6 +195,7 @@ impl Bindings {
         let mut pending: Vec<_> = fields
             .chain(&self.key)
             .chain(&self.time)
+            .chain(&self.time_of_day)
             .chain(&self.tombstone)
             .collect();
         let mut columns = std::collections::BTreeSet::new();

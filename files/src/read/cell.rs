@@ -24,6 +24,8 @@ pub(super) enum Cell<'a> {
     Number(Cow<'a, str>),
     /// Milliseconds since the epoch.
     Time(i64),
+    /// Milliseconds since midnight.
+    TimeOfDay(i64),
     Text(Cow<'a, str>),
     /// A CSV field, whose type is unknown. The `Notation` of its column is used if it is read as a number.
     Untyped(&'a str, Notation),
@@ -77,6 +79,7 @@ impl<'a> Cell<'a> {
             Self::Bool(value) => value.to_string(),
             Self::Int(value) => value.to_string(),
             Self::Float(value) => value.to_string(),
+            Self::TimeOfDay(ms) => ms.to_string(),
             Self::Time(ms) => Timestamp(*ms).to_string(),
             Self::Uuid(bytes) => {
                 let mut text = format!("{:032x}", u128::from_be_bytes((*bytes).try_into().ok()?));
@@ -115,7 +118,7 @@ impl<'a> Cell<'a> {
         let integer = match self {
             Self::Int(value) => Some(*value),
             Self::Bool(value) => Some(i128::from(*value)),
-            Self::Time(ms) => Some(i128::from(*ms)),
+            Self::Time(ms) | Self::TimeOfDay(ms) => Some(i128::from(*ms)),
             Self::Float(value) => (value.fract() == 0.0 && value.abs() <= MAX_EXACT_INTEGER).then_some(*value as i128),
             _ => self.normalized_number()?.and_then(|plain| number::integer(&plain)),
         };
@@ -141,6 +144,7 @@ impl<'a> Cell<'a> {
     pub(super) fn to_float(&self) -> Result<f64, Problem> {
         let float = match self {
             Self::Float(value) => Some(*value),
+            Self::TimeOfDay(ms) => Some(*ms as f64),
             Self::Int(value) => Some(*value as f64),
             _ => self.normalized_number()?.and_then(|plain| plain.parse().ok()),
         };
@@ -155,6 +159,41 @@ impl<'a> Cell<'a> {
                 Some(text) => times.parse_text(&text),
                 None => Err(self.unexpected("a time")),
             },
+        }
+    }
+
+    /// Returns the text of a date that is to be joined with a time of day.
+    pub(super) fn to_date_text(&self) -> Result<String, Problem> {
+        let text = self
+            .to_text()
+            .filter(|_| !self.is_null())
+            .ok_or_else(|| self.unexpected("a date"))?;
+        // Tools without a type for dates store them as midnight.
+        Ok(text
+            .trim()
+            .trim_end_matches("T00:00:00.000Z")
+            .trim_end_matches(" 00:00:00")
+            .to_owned())
+    }
+
+    pub(super) fn to_time_of_day_text(&self, times: &TimeParser) -> Result<String, Problem> {
+        if let Self::TimeOfDay(ms) = self {
+            let text = format!(
+                "{:02}:{:02}:{:02}.{:03}",
+                ms / 3_600_000,
+                ms / 60_000 % 60,
+                ms / 1_000 % 60,
+                ms % 1_000
+            );
+            return Ok(text.trim_end_matches(".000").to_owned());
+        }
+        // Without a format, `1030` may be 10:30 or a number of seconds.
+        match self
+            .to_text()
+            .filter(|text| !self.is_null() && (text.contains(':') || times.format.is_some()))
+        {
+            Some(text) => Ok(text.trim().to_owned()),
+            None => Err(self.unexpected("a time of day such as 10:30 (other forms need `time_format`)")),
         }
     }
 

@@ -67,7 +67,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             Cell::Bool(value) => visitor.visit_bool(value),
             Cell::Int(value) => visit_integer(value, visitor),
             Cell::Float(value) => visitor.visit_f64(value),
-            Cell::Time(ms) => visitor.visit_i64(ms),
+            Cell::Time(ms) | Cell::TimeOfDay(ms) => visitor.visit_i64(ms),
             Cell::Number(text) | Cell::Text(text) => visitor.visit_str(&text),
             Cell::Untyped(text, _) | Cell::TextWithMark(text, _) => visitor.visit_str(text),
             uuid @ Cell::Uuid(_) => CellDeserializer(uuid, times).deserialize_str(visitor),

@@ -128,6 +128,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self.is_unit_unchecked =
             TypeId::of::<T>() != TypeId::of::<Timestamp>() || self.decoder.settings.shape == Shape::Map;
         self.decoder.settings.time_column = None;
+        self.decoder.settings.time_of_day_column = None;
         self.decoder.time = Some(Box::new(move |value| time(value).into()));
         self
     }
@@ -136,8 +137,17 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     pub fn time_column(mut self, name: impl Into<String>) -> Self {
         self.is_unit_unchecked = false;
         self.decoder.settings.time_column = Some(name.into());
+        self.decoder.settings.time_of_day_column = None;
         self.decoder.time = None;
         self
+    }
+
+    /// Like [`time_column`](Self::time_column), for a date and a time of day in two columns. They are joined with a
+    /// space, so a [`time_format`](Self::time_format) describes both.
+    pub fn date_and_time_columns(self, date: impl Into<String>, time: impl Into<String>) -> Self {
+        let mut input = self.time_column(date);
+        input.decoder.settings.time_of_day_column = Some(time.into());
+        input
     }
 
     /// Reads a row as a tombstone if this column is true. Its other fields may be empty, provided that the key and the
@@ -148,7 +158,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Parses times with a [`strptime` format](https://docs.rs/jiff/0.2/jiff/fmt/strtime/), such as `%d/%m/%Y %H:%M`.
-    /// Times without an offset are in UTC.
+    /// Times without an offset are in UTC. ISO 8601 text is still accepted. A year of two digits needs `%y`.
     pub fn time_format(mut self, format: impl Into<String>) -> Self {
         self.decoder.settings.times.format = Some(format.into());
         self

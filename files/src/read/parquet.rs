@@ -242,10 +242,9 @@ fn cell<'a>(array: &'a dyn Array, row: usize, uuids: &Uuids) -> Result<Cell<'a>,
         DataType::Timestamp(TimeUnit::Nanosecond, _) => {
             Cell::Time(value!(TimestampNanosecondType).div_euclid(1_000_000))
         }
-        // A time of day is converted to milliseconds since midnight.
-        DataType::Time32(TimeUnit::Millisecond) => Cell::Int(value!(Time32MillisecondType).into()),
-        DataType::Time64(TimeUnit::Microsecond) => Cell::Int((value!(Time64MicrosecondType) / 1_000).into()),
-        DataType::Time64(TimeUnit::Nanosecond) => Cell::Int((value!(Time64NanosecondType) / 1_000_000).into()),
+        DataType::Time32(TimeUnit::Millisecond) => Cell::TimeOfDay(value!(Time32MillisecondType).into()),
+        DataType::Time64(TimeUnit::Microsecond) => Cell::TimeOfDay(value!(Time64MicrosecondType) / 1_000),
+        DataType::Time64(TimeUnit::Nanosecond) => Cell::TimeOfDay(value!(Time64NanosecondType) / 1_000_000),
         DataType::Utf8 => Cell::Text(array.as_string::<i32>().value(row).into()),
         DataType::Binary => Cell::Bytes(array.as_binary::<i32>().value(row)),
         DataType::FixedSizeBinary(16) if matches!(uuids, Uuids::Leaf(true)) => {

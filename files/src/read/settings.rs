@@ -9,6 +9,8 @@ pub(super) struct Settings {
     pub(super) shape: Shape,
     pub(super) key_column: Option<String>,
     pub(super) time_column: Option<String>,
+    /// If this is set, `time_column` has only the date.
+    pub(super) time_of_day_column: Option<String>,
     pub(super) tombstone_column: Option<String>,
     /// The `(field, column)` pairs from `FileInput::column`, for fields that are read from a column with another name.
     pub(super) column_by_field: Vec<(String, String)>,
@@ -40,6 +42,7 @@ impl Settings {
         renamed
             .chain(&self.key_column)
             .chain(&self.time_column)
+            .chain(&self.time_of_day_column)
             .chain(&self.tombstone_column)
     }
 

@@ -93,7 +93,15 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
         };
         let timestamp = match (self.time.as_ref().zip(value.as_ref()), &bindings.time) {
             (Some((time, value)), _) => time(value),
-            (None, Some(binding)) => read(binding, source, times, |cell| cell.0.to_time(times))?,
+            (None, Some(binding)) => match &bindings.time_of_day {
+                None => read(binding, source, times, |cell| cell.0.to_time(times))?,
+                Some(time) => {
+                    let time = read(time, source, times, |cell| cell.0.to_time_of_day_text(times))?;
+                    read(binding, source, times, |date| {
+                        times.parse_text(&format!("{} {time}", date.0.to_date_text()?))
+                    })?
+                }
+            },
             (None, None) => {
                 let advice = "call `time` or `time_column` on the input";
                 return Err(Problem::setting("the rows have no time", advice));
@@ -220,6 +228,9 @@ impl Reader {
             let options = [&settings.key_column, &settings.time_column, &settings.tombstone_column];
             let advice = match options.iter().any(|option| option.as_deref() == Some(name)) {
                 true => "correct the name in `key_column`, `time_column` or `tombstone_column`",
+                false if settings.time_of_day_column.as_deref() == Some(name) => {
+                    "correct the name in `date_and_time_columns`"
+                }
                 false => "give the column's name (`column`), or make the field optional",
             };
             return match listed {

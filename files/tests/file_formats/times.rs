@@ -122,3 +122,29 @@ fn timestamp_is_milliseconds_in_a_topic() {
         Timestamp(T)
     );
 }
+
+#[test]
+fn a_time_format_accepts_iso_8601_but_no_short_year() {
+    let folder = Folder::new();
+    let file = |text| input::<Timestamp>(&folder, text).time_format("%m/%d/%Y");
+    assert_eq!(rows(file("2025-03-04T10:30:00Z"))[0].timestamp, T);
+    assert_eq!(rows(file("1/1/0001"))[0].timestamp, -62_135_596_800_000);
+    assert_contains(&read(file("3/4/25")).bad[0], &["column `at`", "`%y`"]);
+    assert_eq!(read(file("2025-03-04 10:30").time_format("%Y-%d-%m")).bad.len(), 1);
+}
+
+#[test]
+fn a_date_and_a_time_of_day_are_joined() {
+    let folder = Folder::new();
+    let file = |row| {
+        FileInput::<i64>::open(folder.file("t.csv", format!("value,Date,Time\n1,{row}\n")))
+            .date_and_time_columns("date", "time")
+    };
+    for row in ["2025-03-04,10:30", "04.03.2025,9:30:00-01", "2025-03-04 00:00:00,10:30"] {
+        assert_eq!(rows(file(row))[0].timestamp, T, "{row}");
+    }
+    assert_eq!(rows(file("3/4/25,1030").time_format("%m/%d/%y %H%M"))[0].timestamp, T);
+    for row in ["2025-03-04,", ",10:30", "2025-03-04,1030", "2025-03-04 08:00,10:30"] {
+        assert_eq!(read(file(row)).bad.len(), 1, "{row}");
+    }
+}
