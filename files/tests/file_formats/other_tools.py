@@ -3,7 +3,9 @@
 import datetime as dt
 import json
 import math
+import random
 import sys
+import uuid
 from decimal import Decimal
 from pathlib import Path
 
@@ -137,6 +139,32 @@ def write_flat(directory):
         database.execute(f"COPY source TO '{directory / name}'")
 
 
+def write_seeded(directory):
+    """Writes the same random rows in several layouts, and as `expected` in JSON."""
+    rng = random.Random(1)
+    expected = [{
+        "id": str(uuid.UUID(int=rng.getrandbits(128))),
+        "shop": rng.choice(["a b", "x/é", "007", None]),
+        "amount": rng.choice([None, rng.uniform(-9, 9), float(f"1e{rng.randint(-30, 30)}")]),
+        "note": "".join(rng.choices('aé,;" \\\n', k=rng.randint(1, 6))),
+    } for _ in range(500)]
+    (directory / "expected").write_text(json.dumps(expected))
+    start = dt.datetime(2025, 3, 4, 10, 30)
+    times = [start + dt.timedelta(milliseconds=n * 600_001) for n in range(len(expected))]
+    table = pa.Table.from_pylist([row | {"day": at.date(), "clock": at.time()} for row, at in zip(expected, times)])
+    frame = pl.from_arrow(table)
+    frame.write_csv(directory / "polars.csv")
+    frame.write_ndjson(directory / "polars.jsonl")
+    frame.write_parquet(directory / "polars-parts", partition_by="shop")
+    table.to_pandas().to_csv(directory / "pandas.csv")
+    table.to_pandas().to_parquet(directory / "pandas.parquet")
+    layouts = {f"{kind}-parts": f"FORMAT {kind}, PARTITION_BY shop" for kind in ("csv", "parquet")}
+    layouts |= {"duckdb.json": "FORMAT json", "backslash.csv": "HEADER false, ESCAPE '\\'"}
+    database = duckdb.connect().register("source", table)
+    for name, options in layouts.items():
+        database.execute(f"COPY (SELECT * REPLACE (id::UUID AS id) FROM source) TO '{directory / name}' ({options})")
+
+
 def tables(path):
     """Reads a file with each tool. Only Polars is configured to infer the types from all rows, instead of the first hundred."""
     yield "DuckDB", duckdb.sql(f"FROM '{path}'").to_arrow_table()
@@ -168,5 +196,5 @@ def read(directory):
             expect(f"{path.name} in {tool}", rows(table), expected[path.name.split(".")[0]])
 
 
-STEPS = {"write-types": write_types, "compare": compare, "write-flat": write_flat, "read": read}
+STEPS = {"write-types": write_types, "compare": compare, "write-flat": write_flat, "write-seeded": write_seeded, "read": read}
 STEPS[sys.argv[1]](*map(Path, sys.argv[2:]))

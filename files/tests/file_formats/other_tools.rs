@@ -7,13 +7,19 @@ mod extended {
         sync::LazyLock,
     };
 
-    use millstream_files::{FileInput, FileOutput, Timestamp};
+    use millstream_files::{FileInput, FileOutput, Quoting, Timestamp};
     use serde::{Deserialize, Serialize};
     use serde_json::Value;
 
     use crate::support::*;
 
-    const PACKAGES: [&str; 4] = ["pyarrow==27.0.0", "duckdb==2.0.1", "polars==2.2.0", "pytz==2026.6"];
+    const PACKAGES: [&str; 5] = [
+        "pandas==3.1.2",
+        "pyarrow==27.0.0",
+        "duckdb==2.0.1",
+        "polars==2.2.0",
+        "pytz==2026.6",
+    ];
     /// This variable can name a directory of more Parquet files to test, such as `data` of `apache/parquet-testing`.
     const MORE_FILES: &str = "MILLSTREAM_TEST_PARQUET";
 
@@ -100,6 +106,38 @@ mod extended {
                 .into_iter()
                 .zip(flat())
                 .for_each(|(found, expected)| assert_eq!(found, expected, "{path:?}"));
+        }
+    }
+
+    #[test]
+    fn seeded_rows_survive_partitions_and_dialects() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct Sale {
+            id: String,
+            shop: Option<String>,
+            amount: Option<f64>,
+            note: String,
+        }
+        let folder = Folder::new();
+        run_script("write-seeded", &[&folder.path("")]);
+        let expected: Vec<Sale> = serde_json::from_str(&folder.text("expected")).unwrap();
+        for name in folder.names().iter().filter(|name| *name != "expected") {
+            let mut input = FileInput::<Sale>::open(folder.path(name)).date_and_time_columns("day", "clock");
+            if name == "backslash.csv" {
+                input = input
+                    .quoting(Quoting::Backslash)
+                    .column_names(["id", "shop", "amount", "note", "day", "clock"]);
+            }
+            let mut found = rows(input);
+            found.sort_by_key(|row| row.timestamp);
+            assert_eq!(found.len(), expected.len(), "{name}");
+            for ((row, sale), n) in found.iter().zip(&expected).zip(0..) {
+                assert_eq!(
+                    (row.value.as_ref(), row.timestamp),
+                    (Some(sale), T + n * 600_001),
+                    "{name}"
+                );
+            }
         }
     }
 
