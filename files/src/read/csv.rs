@@ -17,6 +17,7 @@ use super::{
     quoting::{Quoting, unescape_postgres},
     records::Records,
     settings::Settings,
+    shape::Shape,
     source::Source,
     text::{Text, not_unicode},
 };
@@ -84,7 +85,10 @@ impl CsvSource {
 
 fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Result<Vec<String>, Problem> {
     records.advance()?;
-    records.quotes.result()?;
+    // A map has the names as its keys. Other types only match them, without regard to quotes.
+    if records.spans_lines || settings.shape == Shape::Map {
+        records.quotes.check_record()?;
+    }
     let is_guessed = records.decode_windows_1252() && !settings.is_windows_1252;
     let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
     let names: Vec<_> = (0..records.used_width()).map(name).collect();
@@ -102,7 +106,10 @@ fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Resu
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
-            self.records.quotes.result()?;
+            // Malformed quoting may have merged rows or shifted columns. Otherwise it affects only its own field.
+            if self.records.spans_lines || self.records.width() != self.max_width {
+                self.records.quotes.check_record()?;
+            }
             if self.is_windows_1252 {
                 self.records.decode_windows_1252();
             }
@@ -133,6 +140,7 @@ impl Source for CsvSource {
     }
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
+        self.records.quotes.check_field(index)?;
         let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
         if self.quoting == Quoting::PostgresText
             && text != "\\N"

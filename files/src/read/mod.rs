@@ -216,7 +216,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Sets how CSV fields are quoted. The default is [`Quoting::Doubled`]. Text after a closing quote ends the input.
+    /// Sets how CSV fields are quoted. The default is [`Quoting::Doubled`]. Text after a closing quote ends the input
+    /// if its field is read, or if its row spans lines or differs from the header in width.
     pub fn quoting(mut self, quoting: Quoting) -> Self {
         self.decoder.settings.quoting = quoting;
         self

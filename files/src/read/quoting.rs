@@ -39,7 +39,6 @@ enum State {
     Closed,
     /// After a closing quote and blanks, with which some exports align their columns.
     Padded,
-    Malformed,
 }
 
 /// Follows the raw bytes of one record.
@@ -47,6 +46,8 @@ pub(super) struct QuoteCheck {
     quoting: Quoting,
     delimiter: u8,
     state: State,
+    /// The indices of the malformed fields.
+    malformed: Vec<usize>,
 }
 
 impl QuoteCheck {
@@ -55,14 +56,17 @@ impl QuoteCheck {
             quoting,
             delimiter,
             state: State::FieldStart,
+            malformed: Vec::new(),
         }
     }
 
     pub(super) fn start_record(&mut self) {
         self.state = State::FieldStart;
+        self.malformed.clear();
     }
 
-    pub(super) fn add(&mut self, mut bytes: &[u8]) {
+    /// `field` is the index of the field in which `bytes` start.
+    pub(super) fn add(&mut self, mut bytes: &[u8], mut field: usize) {
         if !self.quoting.has_quotes() {
             return;
         }
@@ -75,22 +79,41 @@ impl QuoteCheck {
                 (State::Quoted, b'"') => State::Closed,
                 (State::Quoted, b'\\') if self.quoting == Quoting::Backslash => State::Escaped,
                 (State::Quoted, _) | (State::Escaped, b'"' | b'\\') | (State::FieldStart, b'"') => State::Quoted,
-                (State::Escaped | State::Malformed, _) => State::Malformed,
                 (State::Closed, b'"') if self.quoting == Quoting::Doubled => State::Quoted,
-                _ if byte == self.delimiter || matches!(byte, b'\r' | b'\n') => State::FieldStart,
+                (State::Escaped, _) | (State::Closed, b'"') => self.mark_malformed(field, State::Quoted),
+                _ if byte == self.delimiter || matches!(byte, b'\r' | b'\n') => {
+                    field += 1;
+                    State::FieldStart
+                }
                 (State::FieldStart | State::Unquoted, _) => State::Unquoted,
                 (State::Closed | State::Padded, b' ' | b'\t') => State::Padded,
-                (State::Closed | State::Padded, _) => State::Malformed,
+                (State::Closed | State::Padded, _) => self.mark_malformed(field, State::Unquoted),
             };
         }
     }
 
-    /// The error is fatal, because it is unknown where the next row starts.
-    pub(super) fn result(&self) -> Result<(), Problem> {
-        let cause = match (self.state, self.quoting) {
-            (State::Malformed, Quoting::Doubled) => "text follows a closing quote",
-            (State::Malformed, _) => "text follows a closing quote, or a quoted field has an unknown escape",
-            _ => return Ok(()),
+    /// `next` is the state in which `csv_core` continues, so that both agree on the indices of later fields.
+    fn mark_malformed(&mut self, field: usize, next: State) -> State {
+        if self.malformed.last() != Some(&field) {
+            self.malformed.push(field);
+        }
+        next
+    }
+
+    pub(super) fn check_field(&self, index: usize) -> Result<(), Problem> {
+        if self.malformed.contains(&index) {
+            self.check_record()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The error is fatal, because the whole file probably has another kind of quoting.
+    pub(super) fn check_record(&self) -> Result<(), Problem> {
+        let cause = match self.quoting {
+            _ if self.malformed.is_empty() => return Ok(()),
+            Quoting::Doubled => "text follows a closing quote",
+            _ => "text follows a closing quote, or a quoted field has an unknown escape",
         };
         Err(Problem::setting(
             cause,

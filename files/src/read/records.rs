@@ -12,7 +12,7 @@ use crate::{MAX_COLUMNS, problem::Problem};
 pub(crate) struct Records<R> {
     input: R,
     parser: csv_core::Reader,
-    /// The caller asks for the result, because a title above the header may have any quotes.
+    /// The caller asks for the result, because a title or an unused column may have any quotes.
     pub(super) quotes: QuoteCheck,
     max_bytes: usize,
     /// The current record's unquoted fields, concatenated. Field `i` ends at `ends[i]`, and there are `width` fields.
@@ -105,7 +105,7 @@ impl<R: BufRead> Records<R> {
             let (bytes, ends) = (&mut self.bytes[length..], &mut self.ends[self.width..]);
             let (result, read, written, fields) = self.parser.read_record(buffer, bytes, ends);
             self.lines.add(&buffer[..read]);
-            self.quotes.add(&buffer[..read]);
+            self.quotes.add(&buffer[..read], self.width);
             self.input.consume(if self.is_unterminated { 0 } else { read });
             (length, self.width) = (length + written, self.width + fields);
             if length > self.max_bytes {

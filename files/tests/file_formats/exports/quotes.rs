@@ -68,6 +68,34 @@ fn malformed_quoting_is_found_far_into_a_file_but_not_in_titles_or_padding() {
     assert_fails(folder.open::<Payment>("p.csv"), &["line 1003", "`quoting`"]);
 }
 
+#[test]
+fn malformed_quoting_in_an_unused_column_is_ignored() {
+    let folder = Folder::new();
+    // The long field makes the parser take the record in several parts.
+    let row = format!("a,0,{},\"Best\" \"Pizza\",1,\"x,y\"", "x".repeat(5_000));
+    folder.put("p.csv", format!("card,at,long,\"shop\" name,amount,note\n{row}\n{row}"));
+    for quoting in [Quoting::Doubled, Quoting::Backslash] {
+        assert_eq!(
+            read(folder.open("p.csv").quoting(quoting), line).unwrap(),
+            ["a 1 x,y"; 2]
+        );
+    }
+    assert_fails(
+        folder.open::<Payment>("p.csv").key_column("shop name"),
+        &["line 2", "`quoting`"],
+    );
+    assert_fails(folder.open::<serde_json::Value>("p.csv"), &["`quoting`"]);
+}
+
+#[test]
+fn malformed_quoting_in_an_unused_column_is_fatal_if_it_may_affect_others() {
+    for rest in ["\"x,1,n\nb,0,\"y,2,n", "\"x\"y,2,1,", "\"x,1,\"n", "\"x\"y,1,\"n\"o"] {
+        let folder = Folder::new();
+        folder.put("p.csv", format!("card,at,shop,amount,note\na,0,{rest}\n"));
+        assert_fails(folder.open::<Payment>("p.csv"), &["line 2", "closing quote"]);
+    }
+}
+
 const QUOTINGS: &[Quoting] = &[
     Quoting::Doubled,
     Quoting::Backslash,
