@@ -94,7 +94,9 @@ fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Resu
     let names: Vec<_> = (0..records.used_width()).map(name).collect();
     // If the guess is wrong, an optional field would silently find no column.
     let is_lost = |wanted: &&str| !wanted.is_ascii() && !names.iter().any(|name| same_name(name, wanted));
-    match settings.expected_names().into_iter().find(is_lost) {
+    let is_renamed = |name: &str| settings.column_by_field.iter().any(|(field, _)| field == name);
+    let fields = settings.fields().iter().copied().filter(|field| !is_renamed(field));
+    match settings.named_columns().map(String::as_str).chain(fields).find(is_lost) {
         Some(wanted) if is_guessed => Err(Problem::setting(
             format!("there is no column `{wanted}`, and the header's encoding is not UTF-8"),
             "save the file as UTF-8 or, if it is in Windows-1252, call `windows_1252`",

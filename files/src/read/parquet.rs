@@ -63,7 +63,11 @@ impl ParquetSource {
             return Err(too_wide());
         }
         let (width, mut all_names) = (names.len(), names.clone());
-        all_names.extend(partition_columns(path, &names).into_iter().map(|(name, _)| name));
+        all_names.extend(
+            partition_columns(path, &names, crate::format::Format::Parquet)
+                .into_iter()
+                .map(|(name, _)| name),
+        );
         // Ignore a missing column here. Decoding the first row reports it, and a file without rows is not an error.
         let mut projection =
             Bindings::new(&all_names, settings, false).map_or(Vec::new(), |bindings| bindings.columns());

@@ -4,28 +4,31 @@ use std::path::{Path, PathBuf};
 use percent_encoding::percent_decode_str;
 
 use super::{binding::same_name, cell::Cell, number::DecimalMark, source::Source};
-use crate::problem::Problem;
+use crate::{format::Format, problem::Problem};
 
 /// Returns the names and values. If a name repeats, the file's own column wins, and then the innermost directory.
-pub(super) fn partition_columns(path: &Path, own: &[String]) -> Vec<(String, Option<String>)> {
+pub(super) fn partition_columns(path: &Path, own: &[String], format: Format) -> Vec<(String, Option<String>)> {
+    // Released behaviour: with `Day` in a file below `day=1/`, the field `day` reads the directory only in Parquet.
+    let hides = |own: &str, name: &str| own == name || (format != Format::Parquet && same_name(own, name));
     let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let directories = path.ancestors().skip(1).filter_map(|path| path.file_name()?.to_str());
     let mut columns: Vec<(String, Option<String>)> = Vec::new();
     for (name, value) in directories.filter_map(|name| name.split_once('=')) {
         let name = decoded(name);
-        if !own.iter().any(|other| same_name(other, &name)) && !columns.iter().any(|(other, _)| *other == name) {
+        if !own.iter().any(|other| hides(other, &name)) && !columns.iter().any(|(other, _)| *other == name) {
             columns.push((name, (value != "__HIVE_DEFAULT_PARTITION__").then(|| decoded(value))));
         }
     }
     columns
 }
 
-pub(super) fn with_partition_columns(file: Box<dyn Source>, path: &Path) -> Box<dyn Source> {
-    if partition_columns(path, &[]).is_empty() {
+pub(super) fn with_partition_columns(file: Box<dyn Source>, path: &Path, format: Format) -> Box<dyn Source> {
+    if partition_columns(path, &[], format).is_empty() {
         return file;
     }
     let mut source = Partitioned {
         file,
+        format,
         path: path.to_owned(),
         names: Vec::new(),
         values: Vec::new(),
@@ -39,6 +42,7 @@ pub(super) fn with_partition_columns(file: Box<dyn Source>, path: &Path) -> Box<
 
 struct Partitioned {
     file: Box<dyn Source>,
+    format: Format,
     path: PathBuf,
     /// The file's own columns, followed by one for each of `values`.
     names: Vec<String>,
@@ -47,7 +51,9 @@ struct Partitioned {
 
 impl Partitioned {
     fn update_names(&mut self) {
-        let (added, values): (Vec<_>, _) = partition_columns(&self.path, self.file.names()).into_iter().unzip();
+        let (added, values): (Vec<_>, _) = partition_columns(&self.path, self.file.names(), self.format)
+            .into_iter()
+            .unzip();
         self.names = self.file.names().iter().cloned().chain(added).collect();
         self.values = values;
     }

@@ -54,7 +54,7 @@ pub(super) fn open(path: &Path, settings: &Settings) -> Result<Box<dyn Source>, 
         #[cfg(not(feature = "parquet"))]
         Format::Parquet => return Err(crate::format::parquet_is_disabled()),
     };
-    Ok(with_partition_columns(file, path))
+    Ok(with_partition_columns(file, path, format))
 }
 
 pub(super) type Function<V, T> = Box<dyn Fn(&V) -> T + Send>;

@@ -119,3 +119,11 @@ fn a_partition_column_does_not_make_a_row_pass_for_a_header() {
     folder.put("card=a/0.csv", "secret,x\nsecret,y\n");
     assert!(!read(folder.open(""), line).unwrap_err().contains("secret"));
 }
+
+#[test]
+fn a_parquet_column_does_not_hide_a_partition_with_a_similar_name() {
+    let folder = Folder::new();
+    folder.parquet("Card=b/0.parquet", &[("a", 1.0)]);
+    assert_eq!(read(folder.open(""), line).unwrap(), ["a 1 x"]);
+    assert_eq!(read(folder.open("").key_column("Card"), line).unwrap(), ["b 1 x"]);
+}

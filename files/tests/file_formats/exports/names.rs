@@ -125,3 +125,16 @@ fn a_header_in_another_encoding_is_named() {
     assert_fails(folder.open::<Payment>("p.csv").column("note", "имя"), &["encoding"]);
     assert_eq!(read(folder.open("p.csv"), line).unwrap(), ["a 1 -"]);
 }
+
+#[test]
+fn a_renamed_field_need_not_be_in_a_windows_1252_header() {
+    #[derive(Deserialize)]
+    struct Charge {
+        #[serde(rename = "gebühr")]
+        fee: i64,
+    }
+    let folder = Folder::new();
+    folder.put("p.csv", b"card,at,fee,Stra\xdfe\na,0,7,x\n");
+    let input = folder.open::<Charge>("p.csv").column("gebühr", "fee");
+    assert_eq!(read(input, |row| row.value.as_ref().unwrap().fee).unwrap(), [7]);
+}
