@@ -7,7 +7,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError},
 };
-use millstream_files::{FileInput, TimeUnit};
+use millstream_files::{FileInput, Quoting, TimeUnit};
 use serde_json::{Value, json};
 
 use crate::{
@@ -30,6 +30,9 @@ pub(crate) struct Write {
     /// The column with the record's timestamp (default: now).
     #[arg(long, value_name = "COLUMN")]
     time: Option<String>,
+    /// The column with the date, if --time has only the time of day.
+    #[arg(long, value_name = "COLUMN", requires = "time")]
+    date: Option<String>,
     /// The format of times that are not ISO 8601, such as '%d/%m/%Y %H:%M'.
     #[arg(long, value_name = "FORMAT", requires = "time")]
     time_format: Option<String>,
@@ -48,6 +51,15 @@ pub(crate) struct Write {
     /// The line of the CSV header (default: detected).
     #[arg(long, value_name = "NUMBER")]
     header_line: Option<u64>,
+    /// The quoting of CSV: doubled, backslash (Spark), none or postgres-text.
+    #[arg(long, value_name = "KIND", default_value = "doubled")]
+    quoting: Quoting,
+    /// The columns of CSV without a header, such as card,,amount. An empty name skips its column.
+    #[arg(long, value_name = "NAMES")]
+    column_names: Option<String>,
+    /// Read CSV rows that are not UTF-8 as Windows-1252.
+    #[arg(long)]
+    windows_1252: bool,
 }
 
 impl Write {
@@ -108,7 +120,7 @@ impl Write {
         writer.flush().map_err(failed)
     }
 
-    fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
+    fn input(&self, now: i64) -> FileInput<Value> {
         let mut input = FileInput::<Value>::open(&self.file).arrival_order().time(move |_| now);
         input = self.key.iter().fold(input, FileInput::key_column);
         input = self.time.iter().fold(input, FileInput::time_column);
@@ -118,7 +130,21 @@ impl Write {
         input = self.delimiter.into_iter().fold(input, FileInput::delimiter);
         input = self.decimal_mark.into_iter().fold(input, FileInput::decimal_mark);
         input = self.header_line.into_iter().fold(input, FileInput::header_line);
-        let invalid = |message: String| Failure::new(Exit::Usage, escape(&message));
+        if let (Some(date), Some(time)) = (&self.date, &self.time) {
+            input = input.date_and_time_columns(date, time);
+        }
+        if let Some(names) = &self.column_names {
+            input = input.column_names(names.split(',').map(str::trim));
+        }
+        if self.windows_1252 {
+            input = input.windows_1252();
+        }
+        input.quoting(self.quoting)
+    }
+
+    fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
+        let mut input = self.input(now);
+        let invalid = |message: String| Failure::new(Exit::Usage, escape(&with_flags(&message)));
         loop {
             match input.next_row() {
                 Ok(Some(row)) if row.timestamp < 0 => {
@@ -129,9 +155,28 @@ impl Write {
                 }
                 Ok(Some(row)) => on_row(row.key, row.value.unwrap_or_default(), row.timestamp)?,
                 Ok(None) => return Ok(()),
+                // The usual advice for a bad row is to change code. Keep only advice that names a flag.
+                Err(InputError::BadRow(error)) if with_flags(error.advice()) != error.advice() => {
+                    return Err(invalid(error.to_string()));
+                }
                 Err(InputError::BadRow(error)) => return Err(invalid(format!("{}; correct the row", error.message()))),
                 Err(InputError::Fatal(error)) => return Err(invalid(error.to_string())),
             }
         }
     }
+}
+
+/// Replaces the methods of `FileInput` that an error names with the flags of this command.
+fn with_flags(error: &str) -> String {
+    let error = error
+        .replace("call `windows_1252`", "add `windows_1252`")
+        .replace("`date_and_time_columns`", "`--time`")
+        .replace(
+            "`key_column`, `time_column` or `tombstone_column`",
+            "`--key`, `--time` or `--date`",
+        );
+    let options = "time_format time_unit delimiter decimal_mark header_line quoting column_names windows_1252";
+    options.split(' ').fold(error, |error, option| {
+        error.replace(&format!("`{option}`"), &format!("`--{}`", option.replace('_', "-")))
+    })
 }

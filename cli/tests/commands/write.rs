@@ -66,3 +66,38 @@ fn write_warns_about_retention() {
         assert_eq!(output.contains("warning: 1 of 2 records"), warns, "{output}");
     }
 }
+
+#[test]
+fn write_has_the_flags_that_its_errors_name() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = write_file(&folder, "a.csv", "");
+    std::fs::write(&csv, b"1,\"7\\\" wide\"\n2,caf\xe9\n").unwrap();
+    let mut command = vec!["write", "lines", &csv];
+    for flag in [
+        &["--column-names", ",note"][..],
+        &["--quoting", "Backslash"],
+        &["--windows-1252"],
+    ] {
+        let failure = fail(&cluster, &command);
+        assert!(failure.message.contains(flag[0]), "{failure}");
+        command.extend(flag);
+    }
+    succeed(&cluster, &command);
+    let expected = [r#"{"note":"7\" wide"}"#, r#"{"note":"café"}"#];
+    assert_eq!(records(&cluster), expected.map(|value| (None, value.to_owned())));
+}
+
+#[test]
+fn write_joins_a_date_and_a_time() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = write_file(
+        &folder,
+        "a.csv",
+        "day,at\n1970-01-01,01:30+01:00\n1970-01-01,00:30+01:00\n",
+    );
+    let failure = fail(&cluster, &["write", "lines", &csv, "--date", "day", "--time", "at"]);
+    assert!(
+        failure.message.contains("line 3: Kafka accepts no time before 1970"),
+        "{failure}"
+    );
+}

@@ -30,6 +30,21 @@ impl Quoting {
     }
 }
 
+/// Parses `doubled`, `backslash`, `none` or `postgres-text`, for command lines. Case and hyphens are ignored.
+impl std::str::FromStr for Quoting {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.to_lowercase().replace('-', "").as_str() {
+            "doubled" => Ok(Self::Doubled),
+            "backslash" => Ok(Self::Backslash),
+            "none" => Ok(Self::None),
+            "postgrestext" => Ok(Self::PostgresText),
+            _ => Err("the quoting is doubled, backslash, none or postgres-text".to_owned()),
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     FieldStart,
