@@ -36,7 +36,7 @@ pub(crate) struct Write {
     /// The format of times that are not ISO 8601, such as '%d/%m/%Y %H:%M'.
     #[arg(long, value_name = "FORMAT", requires = "time")]
     time_format: Option<String>,
-    /// The unit of times that are numbers: s, ms, us or ns (default: detected).
+    /// The unit of times that are numbers: d, h, s, ms, us or ns (default: detected).
     #[arg(long, value_name = "UNIT", requires = "time")]
     time_unit: Option<TimeUnit>,
     /// Send this column as a JSON string even if it has only digits; may be repeated.

@@ -97,37 +97,45 @@ pub enum TimeUnit {
     Microseconds,
     /// Nanoseconds since the epoch.
     Nanoseconds,
+    /// Hours since the epoch. This unit is never detected.
+    Hours,
+    /// Days since the epoch, not the day numbers of a spreadsheet. This unit is never detected.
+    Days,
 }
 
 impl TimeUnit {
-    fn per_second(self) -> i128 {
+    fn nanoseconds(self) -> i128 {
         match self {
-            Self::Seconds => 1,
-            Self::Milliseconds => 1_000,
-            Self::Microseconds => 1_000_000,
-            Self::Nanoseconds => BILLION,
+            Self::Days => 86_400 * BILLION,
+            Self::Hours => 3_600 * BILLION,
+            Self::Seconds => BILLION,
+            Self::Milliseconds => 1_000_000,
+            Self::Microseconds => 1_000,
+            Self::Nanoseconds => 1,
         }
     }
 
     /// Returns the unit in which `number` is a time between 1980 and 2286, or `None` if there is no such unit.
     pub(crate) fn detect(number: i128) -> Option<Self> {
         let units = [Self::Seconds, Self::Milliseconds, Self::Microseconds, Self::Nanoseconds];
-        let fits = |unit: &Self| PLAUSIBLE_SECONDS.contains(&(number / unit.per_second()));
+        let fits = |unit: &Self| PLAUSIBLE_SECONDS.contains(&(number / (BILLION / unit.nanoseconds())));
         units.into_iter().find(fits)
     }
 }
 
-/// Parses `s`, `ms`, `us` or `ns`, for command lines.
+/// Parses `d`, `h`, `s`, `ms`, `us` or `ns`, for command lines.
 impl std::str::FromStr for TimeUnit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
+            "d" => Ok(Self::Days),
+            "h" => Ok(Self::Hours),
             "s" => Ok(Self::Seconds),
             "ms" => Ok(Self::Milliseconds),
             "us" => Ok(Self::Microseconds),
             "ns" => Ok(Self::Nanoseconds),
-            _ => Err("the unit is s, ms, us or ns".to_owned()),
+            _ => Err("the unit is d, h, s, ms, us or ns".to_owned()),
         }
     }
 }
@@ -195,7 +203,8 @@ impl TimeParser {
             )
         })?;
         let exact = whole.checked_mul(BILLION).and_then(|n| n.checked_add(billionths));
-        let ms = exact.and_then(|n| i64::try_from(n.div_euclid(unit.per_second() * 1_000_000)).ok());
+        let ms =
+            exact.and_then(|n| i64::try_from(n.checked_mul(unit.nanoseconds())?.div_euclid(BILLION * 1_000_000)).ok());
         ms.ok_or_else(|| Problem::row("the time is out of range"))
     }
 }

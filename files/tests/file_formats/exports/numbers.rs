@@ -117,3 +117,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn times_may_count_hours_or_days() {
+    let folder = Folder::new();
+    folder.put("p.csv", "card,at,amount\na,1.5,1\n");
+    for (unit, ms) in [("h", 5_400_000), ("d", 129_600_000)] {
+        let input = folder.open::<Payment>("p.csv").time_unit(unit.parse().unwrap());
+        assert_eq!(read(input, |row| row.timestamp).unwrap(), [ms]);
+    }
+}

@@ -23,7 +23,7 @@ struct Arguments {
     /// The format of times that are not ISO 8601, such as '%d/%m/%Y %H:%M'.
     #[arg(long, value_name = "FORMAT")]
     time_format: Option<String>,
-    /// The unit of times that are numbers: s, ms, us or ns (default: detected).
+    /// The unit of times that are numbers: d, h, s, ms, us or ns (default: detected).
     #[arg(long, value_name = "UNIT")]
     time_unit: Option<TimeUnit>,
     /// The delimiter of CSV (default: detected).
