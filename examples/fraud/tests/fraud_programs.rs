@@ -1,5 +1,8 @@
 //! The demo programs, run as a user runs them.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#[cfg(unix)]
+mod user_files;
+
 use std::process::Command;
 
 fn run(program: &str, arguments: &[&str]) -> (Option<i32>, String) {

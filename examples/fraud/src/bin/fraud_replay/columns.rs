@@ -13,7 +13,14 @@ const TIME: &[&str] = &[
     "createdat",
     "at",
     "ts",
+    "unixtime",
     "date",
+    "created",
+    "createdutc",
+    "createddateutc",
+    "invoicedate",
+    "transactiondt",
+    "step",
 ];
 const CARD: &[&str] = &[
     "card",
@@ -30,6 +37,8 @@ const CARD: &[&str] = &[
     "userid",
     "user",
     "clientid",
+    "nameorig",
+    "card1",
 ];
 const AMOUNT: &[&str] = &[
     "amount",
@@ -57,6 +66,12 @@ pub(crate) struct Columns {
     /// The column with the time of the payment (default: recognized by its name).
     #[arg(long, value_name = "COLUMN")]
     time: Option<String>,
+    /// The column with the date, if --time has only the time of day. Give it three times for a year, a month and a day.
+    #[arg(long, value_name = "COLUMN")]
+    date: Vec<String>,
+    /// The column with the owner of the card, if the cards of different users have the same numbers.
+    #[arg(long, value_name = "COLUMN")]
+    user: Option<String>,
     /// The column with the card or the customer (default: recognized by its name).
     #[arg(long, value_name = "COLUMN")]
     card: Option<String>,
@@ -66,10 +81,16 @@ pub(crate) struct Columns {
     /// The column that marks fraud with 1, true or yes (default: recognized by its name, if there is one).
     #[arg(long, value_name = "COLUMN")]
     label: Option<String>,
+    /// Use no column as the label, whatever its name.
+    #[arg(long, overrides_with = "label")]
+    no_label: bool,
 }
 
 pub(crate) struct ChosenColumns {
     pub(crate) time: String,
+    /// No column, a date, or a year, a month and a day.
+    pub(crate) date: Vec<String>,
+    pub(crate) user: Option<String>,
     pub(crate) card: String,
     pub(crate) amount: String,
     pub(crate) label: Option<String>,
@@ -94,11 +115,25 @@ impl Columns {
                     format!("no column has a usual name for the {flag}; {advice}")
                 })
         };
+        // TabFormer numbers the cards of each user from 0, so `Card` alone would merge all users.
+        let is_tabformer = names
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .windows(5)
+            .any(|names| names.join(",").eq_ignore_ascii_case("user,card,year,month,day"));
+        let usual_user = find_column(names, &["user"]).filter(|_| is_tabformer && self.card.is_none());
         Ok(ChosenColumns {
+            date: self.date.clone(),
+            user: self.user.clone().or(usual_user),
             time: required(&self.time, TIME, "time")?,
             card: required(&self.card, CARD, "card")?,
             amount: required(&self.amount, AMOUNT, "amount")?,
-            label: self.label.clone().or_else(|| find_column(names, LABEL)),
+            label: self
+                .label
+                .clone()
+                .or_else(|| find_column(names, LABEL))
+                .filter(|_| !self.no_label),
         })
     }
 }
@@ -109,18 +144,38 @@ fn matches_candidate(name: &str, candidates: &[&str]) -> bool {
     prefixes.any(|prefix| PREFIXES.contains(&prefix))
 }
 
-fn find_column(names: &[String], candidates: &[&str]) -> Option<String> {
+/// Returns the columns that can complete a time of day.
+pub(crate) fn find_date(names: &[String]) -> Vec<String> {
+    let all = |parts: &[&str]| {
+        parts
+            .iter()
+            .map(|part| find_column(names, &[part]))
+            .collect::<Option<Vec<_>>>()
+    };
+    all(&["date"])
+        .or_else(|| all(&["invoicedate"]))
+        .or_else(|| all(&["year", "month", "day"]))
+        .unwrap_or_default()
+}
+
+pub(crate) fn find_column(names: &[String], candidates: &[&str]) -> Option<String> {
     let find = |candidate: &&str| names.iter().find(|name| matches_candidate(name, &[candidate]));
     candidates.iter().find_map(find).cloned()
 }
 
 impl fmt::Display for ChosenColumns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for date in &self.date {
+            write!(f, "--date {date:?} ")?;
+        }
         write!(
             f,
             "--time {:?} --card {:?} --amount {:?}",
             self.time, self.card, self.amount
         )?;
+        if let Some(user) = &self.user {
+            write!(f, " --user {user:?}")?;
+        }
         match &self.label {
             Some(label) => write!(f, " --label {label:?}"),
             None => write!(f, " (add --label COLUMN for precision and recall)"),

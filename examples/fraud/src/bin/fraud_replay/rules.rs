@@ -8,19 +8,30 @@ pub(crate) const VERDICTS: &str = "verdicts";
 /// An amount raises an alert if it is more than this many times the mean of the card's earlier payments in 30 days.
 const MEAN_FACTOR: f64 = 3.0;
 /// The amount rule applies only if the card has at least this many earlier payments in the last 30 days.
-const MIN_EARLIER_PAYMENTS: i64 = 5;
+pub(crate) const MIN_EARLIER_PAYMENTS: i64 = 5;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Payment {
-    amount: f64,
+    pub(crate) amount: f64,
     /// Whether the file labels the payment as fraud. The rules only copy the label to the `Verdict`.
-    label: Option<bool>,
+    pub(crate) label: Option<bool>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Verdict {
-    pub(crate) is_alert: bool,
+    pub(crate) amount: f64,
+    pub(crate) large_amount: bool,
+    pub(crate) many_payments: bool,
+    /// The mean of the card's earlier payments, unless they are too few.
+    pub(crate) mean_amount: Option<f64>,
+    pub(crate) payments_in_minute: i64,
     pub(crate) label: Option<bool>,
+}
+
+impl Verdict {
+    pub(crate) fn is_alert(&self) -> bool {
+        self.large_amount || self.many_payments
+    }
 }
 
 pub(crate) fn description() -> String {
@@ -44,7 +55,11 @@ pub(crate) fn topology() -> Result<Topology, BuildError> {
             let is_large =
                 earlier >= MIN_EARLIER_PAYMENTS && amount > MEAN_FACTOR * (card[spent] - amount) / earlier as f64;
             Verdict {
-                is_alert: is_large || card[in_minute].unsigned_abs() > USUAL_COUNT,
+                amount: payment.amount,
+                large_amount: is_large,
+                many_payments: card[in_minute].unsigned_abs() > USUAL_COUNT,
+                mean_amount: (earlier >= MIN_EARLIER_PAYMENTS).then(|| (card[spent] - amount) / earlier as f64),
+                payments_in_minute: card[in_minute],
                 label: payment.label,
             }
         })
