@@ -97,37 +97,45 @@ pub enum TimeUnit {
     Microseconds,
     /// Nanoseconds since the epoch.
     Nanoseconds,
+    /// Hours since the epoch. This unit is never detected.
+    Hours,
+    /// Days since the epoch, not the day numbers of a spreadsheet. This unit is never detected.
+    Days,
 }
 
 impl TimeUnit {
-    fn per_second(self) -> i128 {
+    fn nanoseconds(self) -> i128 {
         match self {
-            Self::Seconds => 1,
-            Self::Milliseconds => 1_000,
-            Self::Microseconds => 1_000_000,
-            Self::Nanoseconds => BILLION,
+            Self::Days => 86_400 * BILLION,
+            Self::Hours => 3_600 * BILLION,
+            Self::Seconds => BILLION,
+            Self::Milliseconds => 1_000_000,
+            Self::Microseconds => 1_000,
+            Self::Nanoseconds => 1,
         }
     }
 
     /// Returns the unit in which `number` is a time between 1980 and 2286, or `None` if there is no such unit.
     pub(crate) fn detect(number: i128) -> Option<Self> {
         let units = [Self::Seconds, Self::Milliseconds, Self::Microseconds, Self::Nanoseconds];
-        let fits = |unit: &Self| PLAUSIBLE_SECONDS.contains(&(number / unit.per_second()));
+        let fits = |unit: &Self| PLAUSIBLE_SECONDS.contains(&(number / (BILLION / unit.nanoseconds())));
         units.into_iter().find(fits)
     }
 }
 
-/// Parses `s`, `ms`, `us` or `ns`, for command lines.
+/// Parses `d`, `h`, `s`, `ms`, `us` or `ns`, for command lines.
 impl std::str::FromStr for TimeUnit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
+            "d" => Ok(Self::Days),
+            "h" => Ok(Self::Hours),
             "s" => Ok(Self::Seconds),
             "ms" => Ok(Self::Milliseconds),
             "us" => Ok(Self::Microseconds),
             "ns" => Ok(Self::Nanoseconds),
-            _ => Err("the unit is s, ms, us or ns".to_owned()),
+            _ => Err("the unit is d, h, s, ms, us or ns".to_owned()),
         }
     }
 }
@@ -150,8 +158,17 @@ impl TimeParser {
     pub(crate) fn parse_text(&self, text: &str) -> Result<i64, Problem> {
         let text = text.trim();
         if let Some(format) = &self.format {
+            // Other columns may be in ISO 8601, unless the format says that such text has the day before the month.
+            let may_be_iso = || {
+                text.as_bytes().get(4) == Some(&b'-')
+                    && !["%Y-%d", "%Y-%-d", "%Y-%e"].iter().any(|start| format.contains(start))
+            };
             return parse_with_format(format, text)
-                .ok_or_else(|| Problem::row(format!("the time does not match `{format}`")));
+                .or_else(|| parse_iso_8601(text).filter(|_| may_be_iso()))
+                .ok_or_else(|| {
+                    Problem::row(format!("the time does not match `{format}`"))
+                        .with_advice("correct the row or `time_format`; a year of two digits needs `%y`")
+                });
         }
         if let Some((whole, billionths)) = split_decimal(text) {
             return self.epoch_to_ms(whole, billionths);
@@ -186,7 +203,8 @@ impl TimeParser {
             )
         })?;
         let exact = whole.checked_mul(BILLION).and_then(|n| n.checked_add(billionths));
-        let ms = exact.and_then(|n| i64::try_from(n.div_euclid(unit.per_second() * 1_000_000)).ok());
+        let ms =
+            exact.and_then(|n| i64::try_from(n.checked_mul(unit.nanoseconds())?.div_euclid(BILLION * 1_000_000)).ok());
         ms.ok_or_else(|| Problem::row("the time is out of range"))
     }
 }
@@ -194,11 +212,14 @@ impl TimeParser {
 /// Splits a decimal number into its whole part and its billionths. For example, `-1.5` gives `(-1, -500_000_000)`.
 fn split_decimal(text: &str) -> Option<(i128, i128)> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
-    let number = whole.parse().ok()?;
-    if fraction.contains(['e', 'E']) {
+    let has_signed_exponent = whole
+        .split_once(['e', 'E'])
+        .is_some_and(|(_, exponent)| exponent.starts_with(['+', '-']));
+    if has_signed_exponent || fraction.contains(['e', 'E']) {
         let float: f64 = text.parse().ok()?;
         return split_decimal(&float.to_string());
     }
+    let number = whole.parse().ok()?;
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -248,6 +269,13 @@ fn parse_with_format(format: &str, text: &str) -> Option<i64> {
     let parsed = strtime::parse(format, text).ok()?;
     if let Some(time) = parsed.timestamp() {
         return Some(time.as_millisecond());
+    }
+    // `%Y` accepts `25` as the year 25.
+    if parsed
+        .year()
+        .is_some_and(|year| (0..100).contains(&year) && !text.contains(&format!("{year:04}")))
+    {
+        return None;
     }
     // A zone name without an offset cannot be resolved, because this crate has no time zone database.
     if parsed.iana_time_zone().is_some() && parsed.offset().is_none() {

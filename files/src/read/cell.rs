@@ -1,11 +1,14 @@
 //! A `Cell` is one value of a CSV, JSON or Parquet row. Its methods convert it to the type of the field that reads it.
 use std::borrow::Cow;
 
-use super::number::{self, DecimalMark};
+use super::{
+    notation::Notation,
+    number::{self, DecimalMark},
+};
 use crate::{Timestamp, problem::Problem, time::TimeParser};
 
 /// An `f64` represents every integer up to this magnitude exactly.
-const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
+pub(super) const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 #[derive(Debug)]
 #[cfg_attr(
@@ -21,12 +24,16 @@ pub(super) enum Cell<'a> {
     Number(Cow<'a, str>),
     /// Milliseconds since the epoch.
     Time(i64),
+    /// Milliseconds since midnight.
+    TimeOfDay(i64),
     Text(Cow<'a, str>),
-    /// A CSV field, whose type is unknown. The `DecimalMark` of its column is used if it is read as a number.
-    Untyped(&'a str, DecimalMark),
-    /// A value of a Parquet text column. The `DecimalMark` of its column is used if it is read as a number.
-    TextWithMark(&'a str, DecimalMark),
+    /// A CSV field, whose type is unknown. The `Notation` of its column is used if it is read as a number.
+    Untyped(&'a str, Notation),
+    /// A value of a Parquet text column. The `Notation` of its column is used if it is read as a number.
+    TextWithMark(&'a str, Notation),
     Bytes(&'a [u8]),
+    /// The 16 bytes of a Parquet UUID. It is text, unless the field asks for bytes.
+    Uuid(&'a [u8]),
     List(Vec<Cell<'a>>),
     Map(Vec<(Cell<'a>, Cell<'a>)>),
 }
@@ -36,10 +43,15 @@ impl<'a> Cell<'a> {
         matches!(self, Self::Null | Self::Untyped("" | "NULL" | "null" | "\\N", _))
     }
 
+    /// `NA` is null only where it cannot be a value. As text, it may mean Namibia.
+    fn is_na(&self) -> bool {
+        matches!(self, Self::Untyped("NA" | "N/A" | "n/a" | "#N/A" | "<NA>", _))
+    }
+
     pub(super) fn unexpected(&self, expected: &str) -> Problem {
         match self.is_null() {
             true => Problem::row(format!("expected {expected}, but the value is empty")),
-            false => Problem::row(format!("expected {expected}")),
+            false => Problem::row(format!("expected {expected}")).caused_by_na(self.is_na()),
         }
     }
 
@@ -67,7 +79,15 @@ impl<'a> Cell<'a> {
             Self::Bool(value) => value.to_string(),
             Self::Int(value) => value.to_string(),
             Self::Float(value) => value.to_string(),
+            Self::TimeOfDay(ms) => ms.to_string(),
             Self::Time(ms) => Timestamp(*ms).to_string(),
+            Self::Uuid(bytes) => {
+                let mut text = format!("{:032x}", u128::from_be_bytes((*bytes).try_into().ok()?));
+                for index in [20, 16, 12, 8] {
+                    text.insert(index, '-');
+                }
+                text
+            }
             _ => return self.as_str().map(Cow::Borrowed),
         }))
     }
@@ -75,10 +95,10 @@ impl<'a> Cell<'a> {
     fn normalized_number(&self) -> Result<Option<Cow<'_, str>>, Problem> {
         match self {
             Self::Number(text) => Ok(Some(Cow::Borrowed(text))),
-            Self::Untyped(text, mark) | Self::TextWithMark(text, mark) => number::normalize(text, *mark),
-            _ => self
-                .as_str()
-                .map_or(Ok(None), |text| number::normalize(text, DecimalMark::LikelyPoint)),
+            Self::Untyped(text, notation) | Self::TextWithMark(text, notation) => notation.normalize(text),
+            _ => self.as_str().map_or(Ok(None), |text| {
+                Notation::from(DecimalMark::LikelyPoint).normalize(text)
+            }),
         }
     }
 
@@ -98,7 +118,7 @@ impl<'a> Cell<'a> {
         let integer = match self {
             Self::Int(value) => Some(*value),
             Self::Bool(value) => Some(i128::from(*value)),
-            Self::Time(ms) => Some(i128::from(*ms)),
+            Self::Time(ms) | Self::TimeOfDay(ms) => Some(i128::from(*ms)),
             Self::Float(value) => (value.fract() == 0.0 && value.abs() <= MAX_EXACT_INTEGER).then_some(*value as i128),
             _ => self.normalized_number()?.and_then(|plain| number::integer(&plain)),
         };
@@ -124,6 +144,7 @@ impl<'a> Cell<'a> {
     pub(super) fn to_float(&self) -> Result<f64, Problem> {
         let float = match self {
             Self::Float(value) => Some(*value),
+            Self::TimeOfDay(ms) => Some(*ms as f64),
             Self::Int(value) => Some(*value as f64),
             _ => self.normalized_number()?.and_then(|plain| plain.parse().ok()),
         };
@@ -134,10 +155,45 @@ impl<'a> Cell<'a> {
         match self {
             Self::Time(ms) => Ok(*ms),
             Self::Int(number) => times.parse_number(*number),
-            _ => match self.to_text().filter(|_| !self.is_null()) {
+            _ => match self.to_text().filter(|_| !self.is_null() && !self.is_na()) {
                 Some(text) => times.parse_text(&text),
                 None => Err(self.unexpected("a time")),
             },
+        }
+    }
+
+    /// Returns the text of a date that is to be joined with a time of day.
+    pub(super) fn to_date_text(&self) -> Result<String, Problem> {
+        let text = self
+            .to_text()
+            .filter(|_| !self.is_null())
+            .ok_or_else(|| self.unexpected("a date"))?;
+        // Tools without a type for dates store them as midnight.
+        Ok(text
+            .trim()
+            .trim_end_matches("T00:00:00.000Z")
+            .trim_end_matches(" 00:00:00")
+            .to_owned())
+    }
+
+    pub(super) fn to_time_of_day_text(&self, times: &TimeParser) -> Result<String, Problem> {
+        if let Self::TimeOfDay(ms) = self {
+            let text = format!(
+                "{:02}:{:02}:{:02}.{:03}",
+                ms / 3_600_000,
+                ms / 60_000 % 60,
+                ms / 1_000 % 60,
+                ms % 1_000
+            );
+            return Ok(text.trim_end_matches(".000").to_owned());
+        }
+        // Without a format, `1030` may be 10:30 or a number of seconds.
+        match self
+            .to_text()
+            .filter(|text| !self.is_null() && (text.contains(':') || times.format.is_some()))
+        {
+            Some(text) => Ok(text.trim().to_owned()),
+            None => Err(self.unexpected("a time of day such as 10:30 (other forms need `time_format`)")),
         }
     }
 

@@ -9,11 +9,15 @@ use std::{
 };
 
 use super::{
+    binding::same_name,
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
+    notation::Notation,
     number::DecimalMark,
+    quoting::{Quoting, unescape_postgres},
     records::Records,
     settings::Settings,
+    shape::Shape,
     source::Source,
     text::{Text, not_unicode},
 };
@@ -25,10 +29,12 @@ use crate::{
 pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
     bytes_read: Arc<AtomicU64>,
+    quoting: Quoting,
+    is_windows_1252: bool,
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
-    decimal_marks: Vec<DecimalMark>,
+    notations: Vec<Notation>,
     /// True if the header may really be a row of data. It becomes false when a non-empty row follows the header.
     header_may_be_data: bool,
 }
@@ -37,17 +43,26 @@ impl CsvSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
         let mut text = Text::open(path)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
-        let mut records = Records::new(text.reader, dialect.delimiter, MAX_ROW_BYTES);
-        records.skip_lines(dialect.header_line - 1)?;
-        records.advance()?;
-        let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+        let mut records = Records::new(text.reader, dialect.delimiter, settings.quoting, MAX_ROW_BYTES);
+        let (names, max_width) = match &settings.column_names {
+            Some(names) => {
+                records.skip_lines(dialect.header_line)?;
+                (names.clone(), names.len())
+            }
+            None => {
+                records.skip_lines(dialect.header_line - 1)?;
+                (read_header(&mut records, settings)?, records.width())
+            }
+        };
         Ok(Self {
             header_may_be_data: dialect.header_may_be_data,
-            names: (0..records.used_width()).map(name).collect(),
-            max_width: records.width(),
+            names,
+            max_width,
+            is_windows_1252: settings.is_windows_1252,
             records,
+            quoting: settings.quoting,
             bytes_read: text.bytes_read,
-            decimal_marks: dialect.decimal_marks,
+            notations: dialect.notations,
         })
     }
 
@@ -58,16 +73,48 @@ impl CsvSource {
             Problem::file(format!("the file is truncated: {cause}"), EXPORT_AGAIN)
         } else if self.records.spans_lines {
             // A stray quote may have merged many rows into this record. This is fatal, so that none is skipped.
-            Problem::file(cause, "look for a quote that is not closed on this line")
+            Problem::file(
+                cause,
+                "look for a quote that is not closed on this line, or set `quoting`",
+            )
         } else {
             Problem::row(cause)
         }
     }
 }
 
+fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Result<Vec<String>, Problem> {
+    records.advance()?;
+    // A map has the names as its keys. Other types only match them, without regard to quotes.
+    if records.spans_lines || settings.shape == Shape::Map {
+        records.quotes.check_record()?;
+    }
+    let is_guessed = records.decode_windows_1252() && !settings.is_windows_1252;
+    let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+    let names: Vec<_> = (0..records.used_width()).map(name).collect();
+    // If the guess is wrong, an optional field would silently find no column.
+    let is_lost = |wanted: &&str| !wanted.is_ascii() && !names.iter().any(|name| same_name(name, wanted));
+    let is_renamed = |name: &str| settings.column_by_field.iter().any(|(field, _)| field == name);
+    let fields = settings.fields().iter().copied().filter(|field| !is_renamed(field));
+    match settings.named_columns().map(String::as_str).chain(fields).find(is_lost) {
+        Some(wanted) if is_guessed => Err(Problem::setting(
+            format!("there is no column `{wanted}`, and the header's encoding is not UTF-8"),
+            "save the file as UTF-8 or, if it is in Windows-1252, call `windows_1252`",
+        )),
+        _ => Ok(names),
+    }
+}
+
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
+            // Malformed quoting may have merged rows or shifted columns. Otherwise it affects only its own field.
+            if self.records.spans_lines || self.records.width() != self.max_width {
+                self.records.quotes.check_record()?;
+            }
+            if self.is_windows_1252 {
+                self.records.decode_windows_1252();
+            }
             self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {
                 0 => {}
@@ -80,7 +127,7 @@ impl Source for CsvSource {
         match self.header_may_be_data {
             true => Err(Problem::setting(
                 "the only row is not a header with the expected column names",
-                "add a header line, or give the columns' names (`column`)",
+                "add a header line, or give the columns' names (`column`, `column_names`)",
             )),
             false => Ok(false),
         }
@@ -90,15 +137,25 @@ impl Source for CsvSource {
         &self.names
     }
 
-    fn names_may_be_data(&self) -> bool {
-        true
+    fn header_row(&self) -> Option<&[String]> {
+        Some(&self.names)
     }
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
+        self.records.quotes.check_field(index)?;
         let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
+        if self.quoting == Quoting::PostgresText
+            && text != "\\N"
+            && (text.contains('\\') || matches!(text, "" | "NULL" | "null"))
+        {
+            return Ok(Cell::Text(unescape_postgres(text)?.into()));
+        }
         Ok(Cell::Untyped(
             text,
-            self.decimal_marks.get(index).copied().unwrap_or(DecimalMark::Unknown),
+            self.notations
+                .get(index)
+                .copied()
+                .unwrap_or(DecimalMark::Unknown.into()),
         ))
     }
 

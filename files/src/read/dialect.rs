@@ -6,11 +6,12 @@ use std::{cmp::Reverse, rc::Rc};
 
 use super::{
     binding::{is_header, same_name},
+    notation::Notation,
     number::{DecimalMark, FieldKind},
     records::Records,
     settings::Settings,
 };
-use crate::{MAX_ROW_BYTES, VALUE_COLUMN, problem::Problem};
+use crate::{MAX_ROW_BYTES, Quoting, VALUE_COLUMN, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
@@ -21,10 +22,11 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
+    /// Counted from 1, or 0 if there is no header.
     pub(super) header_line: u64,
     /// True if the detected header may really be the first data row of a file without a header.
     pub(super) header_may_be_data: bool,
-    pub(super) decimal_marks: Vec<DecimalMark>,
+    pub(super) notations: Vec<Notation>,
 }
 
 struct SampleRow {
@@ -38,11 +40,18 @@ struct SampleRow {
 impl Dialect {
     pub(super) fn detect(sample: &[u8], settings: &Settings) -> Result<Self, Problem> {
         let expected = settings.expected_names();
-        let delimiters = settings.delimiter.map_or(DELIMITERS.to_vec(), |c| vec![c as u8]);
+        let delimiters = match settings.delimiter {
+            Some(delimiter) => vec![delimiter as u8],
+            None if settings.quoting == Quoting::PostgresText => vec![b'\t'],
+            None => DELIMITERS.to_vec(),
+        };
+        if let Some(names) = &settings.column_names {
+            return Self::for_width(names.len(), sample, &delimiters, settings);
+        }
         let mut best = None;
         let mut first_problem = None;
         for delimiter in delimiters {
-            let (rows, problem) = sample_rows(sample, delimiter, settings.header_line.unwrap_or(1));
+            let (rows, problem) = sample_rows(sample, delimiter, settings.quoting, settings.header_line.unwrap_or(1));
             let rows = Rc::new(rows);
             first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
@@ -89,8 +98,32 @@ impl Dialect {
             delimiter,
             header_line: header.line,
             header_may_be_data: !expected.is_empty() && !is_certain,
-            decimal_marks: decimal_marks(below, header.width, delimiter, settings),
+            notations: notations(below, header.width, delimiter, settings),
         })
+    }
+
+    /// Chooses the delimiter that gives most rows the width of `column_names`.
+    fn for_width(width: usize, sample: &[u8], delimiters: &[u8], settings: &Settings) -> Result<Self, Problem> {
+        let header_line = settings.header_line.unwrap_or(0);
+        let candidates = delimiters.iter().map(|&delimiter| {
+            let (rows, _) = sample_rows(sample, delimiter, settings.quoting, header_line.saturating_add(1));
+            let fitting = rows
+                .iter()
+                .filter(|row| row.width >= width && row.fields.len() <= width);
+            (fitting.count(), delimiter, rows)
+        });
+        match candidates.min_by_key(|(fitting, ..)| Reverse(*fitting)) {
+            Some((fitting, delimiter, rows)) if fitting > 0 || rows.is_empty() => Ok(Self {
+                delimiter,
+                header_line,
+                header_may_be_data: false,
+                notations: notations(&rows, width, delimiter, settings),
+            }),
+            _ => Err(Problem::setting(
+                format!("none of the first rows has the {width} fields of `column_names`"),
+                "give a name for each column, or set `delimiter` or `quoting`",
+            )),
+        }
     }
 }
 
@@ -99,19 +132,20 @@ fn no_header_error(sample: &[u8]) -> Problem {
         true => Problem::file("the file is empty", crate::problem::EXPORT_AGAIN),
         false => Problem::setting(
             format!("none of the first {HEADER_ROWS} rows is a header with column names"),
-            "add a header, or give its line (`header_line`)",
+            "add a header, or give its line (`header_line`) or the names (`column_names`)",
         ),
     }
 }
 
 /// Parses the non-empty rows of `sample`, starting at `first_line`. A last row that the end of the sample cuts off is
 /// omitted. Also returns the parse error, if one ended the rows early.
-fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
-    let mut records = Records::new(sample, delimiter, MAX_ROW_BYTES);
+fn sample_rows(sample: &[u8], delimiter: u8, quoting: Quoting, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
+    let mut records = Records::new(sample, delimiter, quoting, MAX_ROW_BYTES);
     let mut rows = Vec::new();
     let mut read = || -> Result<(), Problem> {
         records.skip_lines(first_line.saturating_sub(1))?;
         while rows.len() < SAMPLE_ROWS && records.advance()? {
+            records.decode_windows_1252();
             let is_truncated = records.is_unterminated && sample.len() == SAMPLE_BYTES && !rows.is_empty();
             let text = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
             let fields: Vec<_> = (0..records.used_width()).map(text).collect();
@@ -178,20 +212,19 @@ fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
         || row.fields.len() == 1 && row.width > 2
 }
 
-fn decimal_marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<DecimalMark> {
-    let mut marks = Vec::from_iter((0..width).map(|column| decimal_mark_of_column(rows, column, delimiter, settings)));
+fn notations(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<Notation> {
+    let mut columns = Vec::from_iter((0..width).map(|column| notation_of_column(rows, column, delimiter, settings)));
     // If any column has decimal commas, `1.000` in another column may mean 1000. So do not assume a decimal point.
-    if marks.contains(&DecimalMark::Seen(',')) {
-        let guessed = marks.iter_mut().filter(|mark| **mark == DecimalMark::LikelyPoint);
-        guessed.for_each(|mark| *mark = DecimalMark::Unknown);
+    if columns.iter().any(|column| column.mark == DecimalMark::Seen(',')) {
+        let guessed = columns
+            .iter_mut()
+            .filter(|column| column.mark == DecimalMark::LikelyPoint);
+        guessed.for_each(|column| column.mark = DecimalMark::Unknown);
     }
-    marks
+    columns
 }
 
-fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> DecimalMark {
-    if let Some(mark) = settings.decimal_mark {
-        return DecimalMark::Set(mark);
-    }
+fn notation_of_column(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> Notation {
     let values = rows.iter().filter_map(|row| row.fields.get(column));
     // Spreadsheets use `;` as the delimiter in locales with a decimal comma, so do not assume a decimal point then.
     let default = if delimiter == b';' {
@@ -199,5 +232,5 @@ fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, sett
     } else {
         DecimalMark::LikelyPoint
     };
-    DecimalMark::detect(values.map(String::as_str), default)
+    Notation::detect(values.map(String::as_str), settings.decimal_mark, default)
 }

@@ -4,12 +4,19 @@ mod cell;
 mod csv;
 mod deserializer;
 mod dialect;
+mod directory;
 mod json;
+mod key;
 mod merge;
+mod nested;
+mod notation;
 mod number;
 #[cfg(feature = "parquet")]
 mod parquet;
+mod partitions;
 mod paths;
+mod presence;
+mod quoting;
 pub(crate) mod records;
 mod settings;
 mod shape;
@@ -28,7 +35,7 @@ use millstream::{
 };
 use serde::de::DeserializeOwned;
 
-pub use self::binding::list_columns;
+pub use self::{binding::list_columns, quoting::Quoting};
 use self::{
     merge::Merge,
     settings::Settings,
@@ -41,6 +48,8 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 ///
 /// Each field of `V` is read from the column with the same name, ignoring case, spaces and punctuation. A value without
 /// fields, such as an `i64`, is read from the column `value`.
+/// In the options, a name such as `user.id` reaches into a nested value. A field that a JSON row omits is null, but a
+/// name that no row has is an error.
 /// Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
 /// The files are opened, and the options checked, when the first row is read.
 #[must_use]
@@ -98,12 +107,14 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Reads the key from a column, which need not be a field of `V`. An empty value is a null key.
+    /// A text key such as `4.11111E+15` ends the input, because it has lost digits.
     pub fn key_column(mut self, name: impl Into<String>) -> Self
     where
         K: DeserializeOwned,
     {
-        self.decoder.settings.key_column = Some(name.into());
-        self.decoder.key = Key::Column(|cell| K::deserialize(cell));
+        let name = name.into();
+        self.decoder.settings.key_column = Some(name.clone());
+        self.decoder.key = Key::Column(key::KeyColumn::new(name));
         self
     }
 
@@ -117,6 +128,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self.is_unit_unchecked =
             TypeId::of::<T>() != TypeId::of::<Timestamp>() || self.decoder.settings.shape == Shape::Map;
         self.decoder.settings.time_column = None;
+        self.decoder.settings.time_of_day_column = None;
         self.decoder.time = Some(Box::new(move |value| time(value).into()));
         self
     }
@@ -125,8 +137,17 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     pub fn time_column(mut self, name: impl Into<String>) -> Self {
         self.is_unit_unchecked = false;
         self.decoder.settings.time_column = Some(name.into());
+        self.decoder.settings.time_of_day_column = None;
         self.decoder.time = None;
         self
+    }
+
+    /// Like [`time_column`](Self::time_column), for a date and a time of day in two columns. They are joined with a
+    /// space, so a [`time_format`](Self::time_format) describes both.
+    pub fn date_and_time_columns(self, date: impl Into<String>, time: impl Into<String>) -> Self {
+        let mut input = self.time_column(date);
+        input.decoder.settings.time_of_day_column = Some(time.into());
+        input
     }
 
     /// Reads a row as a tombstone if this column is true. Its other fields may be empty, provided that the key and the
@@ -137,7 +158,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Parses times with a [`strptime` format](https://docs.rs/jiff/0.2/jiff/fmt/strtime/), such as `%d/%m/%Y %H:%M`.
-    /// Times without an offset are in UTC.
+    /// Times without an offset are in UTC. ISO 8601 text is still accepted. A year of two digits needs `%y`.
     pub fn time_format(mut self, format: impl Into<String>) -> Self {
         self.decoder.settings.times.format = Some(format.into());
         self
@@ -195,6 +216,26 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
+    /// Sets how CSV fields are quoted. The default is [`Quoting::Doubled`]. Text after a closing quote ends the input
+    /// if its field is read, or if its row spans lines or differs from the header in width.
+    pub fn quoting(mut self, quoting: Quoting) -> Self {
+        self.decoder.settings.quoting = quoting;
+        self
+    }
+
+    /// Names the columns of CSV without a header. An empty name skips its column. Together with
+    /// [`header_line`](Self::header_line), the names replace that line. Reading fails if their number fits no row.
+    pub fn column_names(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.decoder.settings.column_names = Some(names.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Reads CSV rows that are not valid UTF-8 as Windows-1252, which covers Latin-1. By default they are bad rows.
+    pub fn windows_1252(mut self) -> Self {
+        self.decoder.settings.is_windows_1252 = true;
+        self
+    }
+
     /// Returns the column names of the first file. For JSON Lines, these are the fields of its first row.
     ///
     /// # Errors
@@ -221,6 +262,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     fn read(&mut self) -> Result<Option<Row<K, V>>, InputError> {
         if self.files.is_none() {
             let paths = self.paths().map_err(InputError::Fatal)?;
+            self.decoder.settings.are_names_confirmed = presence::confirm_names(&paths, &self.decoder.settings)
+                .map_err(|problem| problem.into_input_error(self.pattern.display()))?;
             self.files = Some(Merge::new(paths, self.order == RowOrder::Sorted, &self.decoder)?);
         }
         let row = self

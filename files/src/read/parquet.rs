@@ -17,12 +17,14 @@ use parquet::{
             ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
         },
     },
-    basic::Type,
+    basic::{LogicalType, Type},
     errors::ParquetError,
 };
-use percent_encoding::percent_decode_str;
 
-use super::{binding::Bindings, cell::Cell, number::DecimalMark, settings::Settings, source::Source, text::too_wide};
+use super::{
+    binding::Bindings, cell::Cell, notation::Notation, number::DecimalMark, partitions::partition_columns,
+    settings::Settings, source::Source, text::too_wide,
+};
 use crate::{
     MAX_COLUMNS,
     problem::{EXPORT_AGAIN, Problem},
@@ -37,12 +39,12 @@ pub(super) struct ParquetSource {
     batches: ParquetRecordBatchReader,
     names: Vec<String>,
     projection: Vec<usize>,
+    uuids: Uuids,
     /// The arrays of the current batch, indexed by the column's position in the file. `None` for an unused column.
     columns: Vec<Option<ArrayRef>>,
-    /// The values of the columns from `partition_columns`. In `names`, these columns follow the file's own columns.
-    partition_values: Vec<Option<String>>,
-    /// The decimal mark of each column. Unless the user has set it, a text column's first batch determines it.
-    decimal_marks: Vec<Option<DecimalMark>>,
+    /// The notation of each text column, which its first batch determines.
+    notations: Vec<Option<Notation>>,
+    decimal_mark: Option<char>,
     batch_rows: usize,
     index: usize,
     /// The number of the current row in the file, counted from 1. `index` is the position of that row in its batch.
@@ -56,31 +58,35 @@ impl ParquetSource {
         let file = File::open(path).map_err(Problem::read_error)?;
         let total_bytes = file.metadata().map_err(Problem::read_error)?.len();
         let metadata = catch_decoder_failure(|| metadata(&file))?;
-        let mut names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
+        let names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
         if names.len() > MAX_COLUMNS {
             return Err(too_wide());
         }
-        let (width, mut partition_values) = (names.len(), Vec::new());
-        for (name, value) in partition_columns(path) {
-            if !names.contains(&name) {
-                names.push(name);
-                partition_values.push(value);
-            }
-        }
+        let (width, mut all_names) = (names.len(), names.clone());
+        all_names.extend(
+            partition_columns(path, &names, crate::format::Format::Parquet)
+                .into_iter()
+                .map(|(name, _)| name),
+        );
         // Ignore a missing column here. Decoding the first row reports it, and a file without rows is not an error.
-        let mut projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
+        let mut projection =
+            Bindings::new(&all_names, settings, false).map_or(Vec::new(), |bindings| bindings.columns());
         projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
         let groups = metadata.metadata().row_groups().iter();
         let total_rows = groups.fold(0_u64, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()));
+        let leaves = metadata.parquet_schema().columns().iter();
+        let mut leaves = leaves.map(|leaf| leaf.logical_type_ref() == Some(&LogicalType::Uuid));
+        let uuids = Uuids::new(&DataType::Struct(metadata.schema().fields().clone()), &mut leaves);
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
         Ok(Self {
             batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
             columns: vec![None; width],
-            partition_values,
-            decimal_marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
+            notations: vec![None; width],
+            decimal_mark: settings.decimal_mark,
             names,
             projection,
+            uuids,
             batch_rows: 0,
             index: 0,
             row: 0,
@@ -90,17 +96,28 @@ impl ParquetSource {
     }
 }
 
-/// Returns the Hive-style partition columns in a path such as `day=1/shop=A/0.parquet`, innermost directory first.
-fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String>)> {
-    let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let directories = path.ancestors().skip(1).filter_map(|path| path.file_name()?.to_str());
-    let columns = directories.filter_map(|name| name.split_once('='));
-    columns.map(move |(name, value)| {
-        (
-            decoded(name),
-            (value != "__HIVE_DEFAULT_PARTITION__").then(|| decoded(value)),
-        )
-    })
+/// Says which parts of a value are UUIDs. Their Arrow type is that of any other 16 bytes.
+enum Uuids {
+    Leaf(bool),
+    Fields(Vec<Uuids>),
+}
+
+impl Uuids {
+    /// `leaves` says for each primitive column of the file, in depth-first order, whether it is a UUID.
+    fn new(kind: &DataType, leaves: &mut dyn Iterator<Item = bool>) -> Self {
+        match kind {
+            DataType::Struct(fields) => Self::Fields(fields.iter().map(|f| Self::new(f.data_type(), leaves)).collect()),
+            DataType::List(item) | DataType::Map(item, _) => Self::new(item.data_type(), leaves),
+            _ => Self::Leaf(leaves.next() == Some(true)),
+        }
+    }
+
+    fn child(&self, index: usize) -> &Self {
+        match self {
+            Self::Fields(fields) => fields.get(index).unwrap_or(self),
+            Self::Leaf(_) => self,
+        }
+    }
 }
 
 /// Loads the metadata. The embedded Arrow schema is ignored, so that each Parquet type always maps to the same Arrow
@@ -160,8 +177,8 @@ impl Source for ParquetSource {
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
                 if let Some(texts) = column.as_string_opt::<i32>() {
                     let sample = texts.iter().flatten().take(SAMPLE_ROWS);
-                    self.decimal_marks[index]
-                        .get_or_insert_with(|| DecimalMark::detect(sample, DecimalMark::LikelyPoint));
+                    self.notations[index]
+                        .get_or_insert_with(|| Notation::detect(sample, self.decimal_mark, DecimalMark::LikelyPoint));
                 }
                 self.columns[index] = Some(column.clone());
             }
@@ -175,16 +192,17 @@ impl Source for ParquetSource {
     }
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
-        let Some(column) = self.columns.get(index) else {
-            let value = self.partition_values[index - self.columns.len()].as_deref();
-            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, DecimalMark::LikelyPoint)));
-        };
-        let column = column.as_deref();
+        let column = self.columns.get(index).and_then(Option::as_deref);
         let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;
-        Ok(match (cell(column, self.index)?, self.decimal_marks[index]) {
-            (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),
-            (other, _) => other,
-        })
+        Ok(
+            match (
+                cell(column, self.index, self.uuids.child(index))?,
+                self.notations[index],
+            ) {
+                (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),
+                (other, _) => other,
+            },
+        )
     }
 
     fn position(&self) -> String {
@@ -197,7 +215,7 @@ impl Source for ParquetSource {
     }
 }
 
-fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+fn cell<'a>(array: &'a dyn Array, row: usize, uuids: &Uuids) -> Result<Cell<'a>, Problem> {
     macro_rules! value {
         ($type:ty) => {
             array.as_primitive::<$type>().value(row)
@@ -228,31 +246,43 @@ fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
         DataType::Timestamp(TimeUnit::Nanosecond, _) => {
             Cell::Time(value!(TimestampNanosecondType).div_euclid(1_000_000))
         }
-        // A time of day is converted to milliseconds since midnight.
-        DataType::Time32(TimeUnit::Millisecond) => Cell::Int(value!(Time32MillisecondType).into()),
-        DataType::Time64(TimeUnit::Microsecond) => Cell::Int((value!(Time64MicrosecondType) / 1_000).into()),
-        DataType::Time64(TimeUnit::Nanosecond) => Cell::Int((value!(Time64NanosecondType) / 1_000_000).into()),
+        DataType::Time32(TimeUnit::Millisecond) => Cell::TimeOfDay(value!(Time32MillisecondType).into()),
+        DataType::Time64(TimeUnit::Microsecond) => Cell::TimeOfDay(value!(Time64MicrosecondType) / 1_000),
+        DataType::Time64(TimeUnit::Nanosecond) => Cell::TimeOfDay(value!(Time64NanosecondType) / 1_000_000),
         DataType::Utf8 => Cell::Text(array.as_string::<i32>().value(row).into()),
         DataType::Binary => Cell::Bytes(array.as_binary::<i32>().value(row)),
+        DataType::FixedSizeBinary(16) if matches!(uuids, Uuids::Leaf(true)) => {
+            Cell::Uuid(array.as_fixed_size_binary().value(row))
+        }
         DataType::FixedSizeBinary(_) => Cell::Bytes(array.as_fixed_size_binary().value(row)),
-        _ => return nested_cell(array, row),
+        _ => return nested_cell(array, row, uuids),
     })
 }
 
-fn nested_cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+fn nested_cell<'a>(array: &'a dyn Array, row: usize, uuids: &Uuids) -> Result<Cell<'a>, Problem> {
     let range = |offsets: &[i32]| offsets[row] as usize..offsets[row + 1] as usize;
     if let Some(list) = array.as_list_opt::<i32>() {
-        let items = range(list.value_offsets()).map(|index| cell(list.values().as_ref(), index));
+        let items = range(list.value_offsets()).map(|index| cell(list.values().as_ref(), index, uuids));
         items.collect::<Result<_, _>>().map(Cell::List)
     } else if let Some(map) = array.as_map_opt() {
-        let entry = |index| Ok((cell(map.keys().as_ref(), index)?, cell(map.values().as_ref(), index)?));
+        let entry = |index| {
+            Ok((
+                cell(map.keys().as_ref(), index, uuids.child(0))?,
+                cell(map.values().as_ref(), index, uuids.child(1))?,
+            ))
+        };
         range(map.value_offsets())
             .map(entry)
             .collect::<Result<_, Problem>>()
             .map(Cell::Map)
     } else if let Some(group) = array.as_struct_opt() {
-        let fields = group.fields().iter().zip(group.columns());
-        let fields = fields.map(|(field, column)| Ok((Cell::Text(field.name().into()), cell(column.as_ref(), row)?)));
+        let fields = group.fields().iter().zip(group.columns()).enumerate();
+        let fields = fields.map(|(index, (field, column))| {
+            Ok((
+                Cell::Text(field.name().into()),
+                cell(column.as_ref(), row, uuids.child(index))?,
+            ))
+        });
         fields.collect::<Result<_, Problem>>().map(Cell::Map)
     } else {
         let cause = format!("the type {} is not supported", array.data_type());

@@ -10,6 +10,8 @@ use super::{
     csv::CsvSource,
     deserializer::{CellDeserializer, Entries, RowDeserializer},
     json::{self, JsonSource},
+    key::KeyColumn,
+    partitions::with_partition_columns,
     settings::Settings,
     shape::Shape,
 };
@@ -21,9 +23,9 @@ pub(super) trait Source: Send {
     fn advance(&mut self) -> Result<bool, Problem>;
     fn names(&self) -> &[String];
 
-    /// Returns true if `names` was read from a row of the file, as in CSV. Without a header, that row is really data.
-    fn names_may_be_data(&self) -> bool {
-        false
+    /// Returns the names that were read from a row of the file, as in CSV. Without a header, that row is really data.
+    fn header_row(&self) -> Option<&[String]> {
+        None
     }
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem>;
     /// Returns the position of the current row, such as `line 7`.
@@ -44,14 +46,15 @@ pub(super) trait Source: Send {
 pub(super) fn open(path: &Path, settings: &Settings) -> Result<Box<dyn Source>, Problem> {
     let format = settings.format.map_or_else(|| Format::from_extension(path), Ok)?;
     settings.check(format)?;
-    Ok(match format {
+    let file: Box<dyn Source> = match format {
         Format::Csv => Box::new(CsvSource::open(path, settings)?),
         Format::JsonLines => Box::new(JsonSource::open(path, settings.shape)?),
         #[cfg(feature = "parquet")]
         Format::Parquet => Box::new(super::parquet::ParquetSource::open(path, settings)?),
         #[cfg(not(feature = "parquet"))]
         Format::Parquet => return Err(crate::format::parquet_is_disabled()),
-    })
+    };
+    Ok(with_partition_columns(file, path, format))
 }
 
 pub(super) type Function<V, T> = Box<dyn Fn(&V) -> T + Send>;
@@ -59,7 +62,7 @@ pub(super) type Function<V, T> = Box<dyn Fn(&V) -> T + Send>;
 pub(super) enum Key<V, K> {
     None,
     Function(Function<V, K>),
-    Column(fn(CellDeserializer<'_>) -> Result<K, Problem>),
+    Column(KeyColumn<K>),
 }
 
 /// Builds a typed row from the cells of a source.
@@ -85,15 +88,20 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
         let value = is_value_needed.then(|| self.value(source, bindings)).transpose()?;
         let key = match (&self.key, &bindings.key) {
             (Key::Function(key), _) => value.as_ref().map(key),
-            (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| match cell.0.is_null() {
-                true => Ok(None),
-                false => key(cell).map(Some),
-            })?,
+            (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| key.read(cell))?,
             _ => None,
         };
         let timestamp = match (self.time.as_ref().zip(value.as_ref()), &bindings.time) {
             (Some((time, value)), _) => time(value),
-            (None, Some(binding)) => read(binding, source, times, |cell| cell.0.to_time(times))?,
+            (None, Some(binding)) => match &bindings.time_of_day {
+                None => read(binding, source, times, |cell| cell.0.to_time(times))?,
+                Some(time) => {
+                    let time = read(time, source, times, |cell| cell.0.to_time_of_day_text(times))?;
+                    read(binding, source, times, |date| {
+                        times.parse_text(&format!("{} {time}", date.0.to_date_text()?))
+                    })?
+                }
+            },
             (None, None) => {
                 let advice = "call `time` or `time_column` on the input";
                 return Err(Problem::setting("the rows have no time", advice));
@@ -109,12 +117,40 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
             (Shape::Single, Some(line)) if bindings.fields.is_empty() => {
                 V::deserialize(CellDeserializer(json::parse(line)?, times))
             }
-            (Shape::Single, _) => read(bindings.single_value()?, source, times, |cell| V::deserialize(cell)),
-            _ => {
-                let fields = bindings.fields.iter();
-                let cells = fields.map(|(name, binding)| (Cell::Text(name.into()), binding.cell(source)));
-                V::deserialize(RowDeserializer(Entries::new(cells, None, times)))
-            }
+            (Shape::Single, _) => read(bindings.single_value()?, source, times, |cell| {
+                match V::deserialize(cell) {
+                    Err(problem) if problem.is_na_in(None) => V::deserialize(CellDeserializer(Cell::Null, times)),
+                    value => value,
+                }
+            }),
+            _ => read_fields(&bindings.fields, source, times),
+        }
+    }
+}
+
+/// Serde does not reveal the type inside an `Option`. If a field rejects `NA`, the row is read again with a null.
+fn read_fields<V: DeserializeOwned>(
+    fields: &[(String, Binding)],
+    source: &dyn Source,
+    times: &TimeParser,
+) -> Result<V, Problem> {
+    let mut nulls: Vec<usize> = Vec::new();
+    loop {
+        let cells = fields.iter().enumerate().map(|(index, (name, binding))| {
+            let cell = if nulls.contains(&index) {
+                Ok(Cell::Null)
+            } else {
+                binding.cell(source)
+            };
+            (Cell::Text(name.into()), cell)
+        });
+        let problem = match V::deserialize(RowDeserializer(Entries::new(cells, None, times))) {
+            Ok(value) => return Ok(value),
+            Err(problem) => problem,
+        };
+        match fields.iter().position(|(name, _)| problem.is_na_in(Some(name))) {
+            Some(index) if !nulls.contains(&index) => nulls.push(index),
+            _ => return Err(problem),
         }
     }
 }
@@ -128,9 +164,9 @@ fn read<'a, T>(
     let value = binding
         .cell(source)
         .and_then(|cell| convert(CellDeserializer(cell, times)));
-    value.map_err(|problem| match binding {
-        Binding::Column(index) | Binding::Text(index) => problem.in_column(&source.names()[*index]),
-        Binding::Group(_) => problem,
+    value.map_err(|problem| match binding.name(source.names()) {
+        Some(name) => problem.in_column(&name),
+        None => problem,
     })
 }
 
@@ -169,7 +205,11 @@ impl Reader {
         }
         let bindings = match &mut self.bindings {
             Some(bindings) => bindings,
-            none => none.insert(Bindings::new(self.source.names(), &decoder.settings)?),
+            none => none.insert(Bindings::new(
+                self.source.names(),
+                &decoder.settings,
+                self.source.json_line().is_some(),
+            )?),
         };
         decoder.row(&*self.source, bindings).map(Some)
     }
@@ -181,13 +221,16 @@ impl Reader {
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
             let expected = settings.expected_names();
             let is_known = |name: &str| expected.iter().any(|other| same_name(name, other));
-            let listed = match self.source.names_may_be_data() {
-                true => list_columns(names, is_known),
-                false => Some(join_columns(names)),
+            let listed = match self.source.header_row() {
+                Some(header) => list_columns(header, is_known),
+                None => Some(join_columns(names)),
             };
             let options = [&settings.key_column, &settings.time_column, &settings.tombstone_column];
             let advice = match options.iter().any(|option| option.as_deref() == Some(name)) {
                 true => "correct the name in `key_column`, `time_column` or `tombstone_column`",
+                false if settings.time_of_day_column.as_deref() == Some(name) => {
+                    "correct the name in `date_and_time_columns`"
+                }
                 false => "give the column's name (`column`), or make the field optional",
             };
             return match listed {
@@ -196,14 +239,13 @@ impl Reader {
                 }
                 None => Problem::setting(
                     format!("there is no column `{name}`, and the header may be a row of data"),
-                    "add a header line, or give the column's name (`column`)",
+                    "add a header line or `column_names`, or give the column's name (`column`)",
                 ),
             };
         }
         for (field, binding) in self.bindings.iter().flat_map(|bindings| &bindings.fields) {
-            if let Binding::Column(index) | Binding::Text(index) = binding
-                && let Some(name) = names.get(*index)
-                && problem.rename_column(field, name)
+            if let Some(name) = binding.name(names)
+                && problem.rename_column(field, &name)
             {
                 break;
             }

@@ -7,7 +7,7 @@ use super::{
     temporary::{TemporaryFile, TextFile},
 };
 use crate::{
-    Timestamp,
+    Quoting, Timestamp,
     format::extension,
     problem::Problem,
     read::{records::Records, text::Text},
@@ -55,7 +55,7 @@ impl CsvEncoder {
         let Some(old) = old else {
             return Ok(());
         };
-        let mut records = Records::new(Text::open(&old.0)?.reader, self.delimiter, usize::MAX);
+        let mut records = Records::new(Text::open(&old.0)?.reader, self.delimiter, Quoting::Doubled, usize::MAX);
         records.advance()?;
         while records.advance()? {
             self.write_row(&old_indexes, |this, source| {
@@ -85,7 +85,13 @@ impl CsvEncoder {
     fn write_text(&mut self, text: &[u8]) {
         let is_formula = matches!(text.first(), Some(b'\t' | b'\r'))
             || matches!(text.trim_ascii_start().first(), Some(b'=' | b'+' | b'-' | b'@'));
-        let prefix: &[u8] = if is_formula && !self.allows_formulas { b"'" } else { b"" };
+        // A sign and digits cannot run, and are often an identifier or a phone number.
+        let is_integer = matches!(text, [b'+' | b'-', _, ..]) && text[1..].iter().all(u8::is_ascii_digit);
+        let prefix: &[u8] = if is_formula && !is_integer && !self.allows_formulas {
+            b"'"
+        } else {
+            b""
+        };
         self.write_field(prefix, text);
     }
 
@@ -112,6 +118,10 @@ impl CsvEncoder {
             Data::Unknown | Data::Struct(_) => Ok(()),
             Data::Bool(values) => write!(out, "{}", values[row]),
             Data::Int { values, .. } => write!(out, "{}", values[row]),
+            // Without a sign in its exponent, `1e16` would be read back as a code.
+            Data::Float(values) if values[row].abs() >= 1e16 => {
+                out.write_all(format!("{:?}", values[row]).replace('e', "e+").as_bytes())
+            }
             Data::Float(values) => write!(out, "{:?}", values[row]),
             Data::Time(values) => write!(out, "{}", Timestamp(values[row])),
             Data::Text { ends, bytes } => return self.write_text(&bytes[row_range(ends, row)]),
