@@ -215,7 +215,11 @@ fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
 fn notations(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<Notation> {
     let mut columns = Vec::from_iter((0..width).map(|column| notation_of_column(rows, column, delimiter, settings)));
     // If any column has decimal commas, `1.000` in another column may mean 1000. So do not assume a decimal point.
-    if columns.iter().any(|column| column.mark == DecimalMark::Seen(',')) {
+    // An amount with a currency sign is formatted for display, so it says nothing about the plain numbers.
+    if columns
+        .iter()
+        .any(|column| column.mark == DecimalMark::Seen(',') && column.currency.is_none())
+    {
         let guessed = columns
             .iter_mut()
             .filter(|column| column.mark == DecimalMark::LikelyPoint);

@@ -10,7 +10,7 @@ const CURRENCY_SIGNS: [char; 10] = ['$', '€', '£', '¥', '₹', '₩', '₽',
 pub(super) struct Notation {
     pub(super) mark: DecimalMark,
     /// The only sign that is accepted, because amounts in different currencies must not be added up.
-    currency: Option<char>,
+    pub(super) currency: Option<char>,
 }
 
 impl From<DecimalMark> for Notation {

@@ -127,3 +127,20 @@ fn times_may_count_hours_or_days() {
         assert_eq!(read(input, |row| row.timestamp).unwrap(), [ms]);
     }
 }
+
+#[test]
+fn a_formatted_price_makes_no_other_column_ambiguous() {
+    #[derive(Deserialize)]
+    struct Sale {
+        weight: f64,
+    }
+    let folder = Folder::new();
+    folder.put(
+        "p.csv",
+        "card,at,weight,price\na,2025-03-04T10:30:00Z,1.234,\"5,50 €\"\n",
+    );
+    let weights = read(folder.open::<Sale>("p.csv"), |row| {
+        row.value.as_ref().unwrap().weight.to_string()
+    });
+    assert_eq!(weights.unwrap(), ["1.234"]);
+}
