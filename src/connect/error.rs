@@ -19,6 +19,7 @@ pub enum ConnectErrorKind {
 pub struct ConnectError {
     kind: ConnectErrorKind,
     message: String,
+    pub(crate) is_full: bool,
 }
 
 impl ConnectError {
@@ -32,6 +33,15 @@ impl ConnectError {
         Self::new(ConnectErrorKind::Rejected, message.into())
     }
 
+    /// A failure because the target has no room at present, like a bounded queue. Its kind is `Unavailable`, but the
+    /// runtime keeps the writer.
+    pub fn full(message: impl Into<String>) -> Self {
+        Self {
+            is_full: true,
+            ..Self::unavailable(message)
+        }
+    }
+
     /// A failure that needs manual intervention, such as a wrong password, a missing table or lost input.
     pub fn fatal(message: impl Into<String>) -> Self {
         Self::new(ConnectErrorKind::Fatal, message.into())
@@ -43,7 +53,11 @@ impl ConnectError {
     }
 
     fn new(kind: ConnectErrorKind, message: String) -> Self {
-        Self { kind, message }
+        Self {
+            kind,
+            message,
+            is_full: false,
+        }
     }
 }
 

@@ -6,12 +6,25 @@ use crate::dsl::prelude::async_trait;
 /// A system that receives the committed records of a topic.
 #[async_trait]
 pub trait Sink: Send + Sync + 'static {
-    /// Names the system and the target for logs and the web UI, without credentials.
+    /// Names the system and the target for logs and the web UI, without credentials. The runtime warns if this differs from
+    /// the text of the sink's last run, so include whatever selects the target, such as a table or a key prefix.
     fn describe(&self) -> String;
 
     /// Whether the target keeps only the last value of each key, as a table does. Start-up then warns if the topology
     /// can write the records of a key out of order. The default is `false`.
     fn keeps_last_value(&self) -> bool {
+        false
+    }
+
+    /// The most writers that an instance keeps open. Further partitions share them through [`SinkWriter::reopen`]. The
+    /// default is one for each partition. [`SinkOptions::max_connections`](super::SinkOptions::max_connections) overrides it.
+    fn max_connections(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Whether the target would act on a header, for example by routing, delaying or discarding the message. The runtime
+    /// removes such a header, unless [`SinkOptions::headers`](super::SinkOptions::headers) names it. The default is `false`.
+    fn is_control_header(&self, _name: &str) -> bool {
         false
     }
 
@@ -22,8 +35,8 @@ pub trait Sink: Send + Sync + 'static {
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError>;
 }
 
-/// Writes one partition to the target. The runtime drops the writer after any error other than `Rejected`, and may also
-/// drop it during a call.
+/// Writes one partition to the target. The runtime drops the writer after any error other than `rejected` or `full`, and may
+/// also drop it during a call. Dropping must cancel the call in the target, and release the connection.
 #[async_trait]
 pub trait SinkWriter: Send {
     /// Returns the offset after the last record in the target, if the target stores offsets atomically with the
@@ -36,6 +49,20 @@ pub trait SinkWriter: Send {
     /// Writes a non-empty batch in order, and returns once the records are durable. If the target stores the offset and
     /// another writer has changed it, this must write nothing and fail as [unavailable](ConnectError::unavailable).
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError>;
+
+    /// Returns the offsets of the records that the last write has made durable, although it failed or timed out. They may be
+    /// any of its records, in any order. The runtime continues with the others. The default is none.
+    fn partly_written(&self) -> Vec<i64> {
+        Vec::new()
+    }
+
+    /// Does what [`Sink::open`] does for `partition`, but on this writer's connection: above all, reads the stored offset
+    /// again. The runtime calls this to pass the writer to another partition, and every 5 s for an idle partition.
+    ///
+    /// The default returns `false`, which means unsupported. If necessary, the runtime then opens a new writer.
+    async fn reopen(&mut self, _partition: &SinkPartition) -> Result<bool, ConnectError> {
+        Ok(false)
+    }
 }
 
 /// The partition that a [`SinkWriter`] publishes.
