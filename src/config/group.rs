@@ -28,10 +28,14 @@ pub(crate) struct GroupSettings {
     pub(crate) probing_interval: Duration,
     pub(crate) standby_tags: Vec<String>,
     pub(crate) with_kafka_streams: bool,
+    /// Whether the topology is exact and has requests, so that callers wait during a failover.
+    pub(crate) is_service: bool,
 }
 
 /// Kafka's own default, for both protocols.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+/// The shortest timeout that brokers allow in a classic group by default.
+const SERVICE_SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Default for GroupSettings {
     fn default() -> Self {
@@ -45,6 +49,7 @@ impl Default for GroupSettings {
             probing_interval: Duration::from_secs(60),
             standby_tags: Vec::new(),
             with_kafka_streams: false,
+            is_service: false,
         }
     }
 }
@@ -86,14 +91,18 @@ impl GroupSettings {
     }
 
     pub(crate) fn session_timeout(&self) -> Duration {
-        self.session_timeout.unwrap_or(SESSION_TIMEOUT)
+        self.session_timeout
+            .unwrap_or(match self.is_service && self.is_classic() {
+                true => SERVICE_SESSION_TIMEOUT,
+                false => SESSION_TIMEOUT,
+            })
     }
 }
 
 impl StreamsConfig {
     /// Sets the group protocol. By default an existing group keeps its protocol, and a new group is a streams group if
-    /// the cluster supports that. To switch, stop all instances and restart them with the other protocol. Offsets and
-    /// state are kept.
+    /// the cluster supports that. An exact topology with requests gets a classic group, for its shorter session
+    /// timeout. To switch, stop all instances and restart them with the other protocol. Offsets and state are kept.
     #[doc(alias = "group.protocol")]
     pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
         self.group.protocol = Some(protocol);
@@ -127,8 +136,8 @@ impl StreamsConfig {
     }
 
     /// Sets how long the group waits for a heartbeat before it removes an instance and reassigns its tasks. Default: 45
-    /// s. Brokers limit it (`group.min.session.timeout.ms`, or `group.streams.min.session.timeout.ms` for streams
-    /// groups).
+    /// s, or 6 s for an exact topology with requests in a classic group. Brokers limit it
+    /// (`group.min.session.timeout.ms`, or `group.streams.min.session.timeout.ms` for streams groups).
     #[doc(alias = "session.timeout.ms")]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.group.session_timeout = Some(timeout);

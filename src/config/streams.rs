@@ -437,6 +437,7 @@ impl StreamsConfig {
     /// Applies the defaults that a topology implies. The settings must then be validated again.
     pub(crate) fn adapt_to(&mut self, topology: &crate::dsl::topology::Topology) {
         self.is_exact = topology.event_time().is_exact();
+        self.group.is_service = self.is_exact && topology.has_requests();
     }
 
     fn effective_guarantee(&self) -> ProcessingGuarantee {

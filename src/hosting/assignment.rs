@@ -38,6 +38,8 @@ pub(crate) struct MemberStatus<'a> {
     pub(crate) member: u64,
     /// The tasks that the group has assigned to the member.
     pub(crate) tasks: &'a TaskLists,
+    /// The member epoch, or the generation of a classic group.
+    pub(crate) epoch: Option<i32>,
     pub(crate) settled: bool,
     pub(crate) heartbeats: Heartbeats,
 }
@@ -58,6 +60,8 @@ pub(crate) struct Assignment {
     members: BTreeMap<u64, TaskLists>,
     /// Each member's ID, and the send time of its last successful heartbeat.
     confirmed_ms: Vec<(u64, i64)>,
+    /// The highest epoch of a member. It changes whenever any member of the group joins or leaves.
+    pub(crate) epoch: Option<i32>,
     phase: Phase,
     /// Whether the current change involves more than one member.
     several_members: bool,
@@ -66,6 +70,7 @@ pub(crate) struct Assignment {
 impl Assignment {
     pub(crate) fn update(&mut self, members: &[MemberStatus<'_>]) {
         self.confirmed_ms = members.iter().map(|m| (m.member, m.heartbeats.confirmed_ms)).collect();
+        self.epoch = members.iter().filter_map(|m| m.epoch).max();
         let unchanged = |m: &MemberStatus<'_>| self.members.get(&m.member) == Some(m.tasks);
         if members.len() != self.members.len() || !members.iter().all(unchanged) {
             self.several_members |= members.len().max(self.members.len()) > 1;

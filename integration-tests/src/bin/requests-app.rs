@@ -24,6 +24,9 @@ struct Arguments {
     /// Send the numbers below this one, instead of running the application.
     #[arg(long)]
     call: Option<i64>,
+    /// Use `StreamsBuilder::exact()`.
+    #[arg(long)]
+    exact: bool,
     /// Set `commit_when_idle`.
     #[arg(long)]
     commit_when_idle: bool,
@@ -49,7 +52,10 @@ async fn main() -> Result<(), BoxError> {
         }
         return Ok(());
     }
-    let builder = StreamsBuilder::new();
+    let builder = match arguments.exact {
+        true => StreamsBuilder::exact(),
+        false => StreamsBuilder::new(),
+    };
     let mut requests = builder.requests::<i64, i64>(input, output);
     if arguments.repartition {
         requests = requests.select_key(|_, n| n % 3);

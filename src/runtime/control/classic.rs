@@ -176,6 +176,7 @@ impl ClassicControl {
         owners.update_members(self.members.iter().map(|m| MemberStatus {
             member: m.link.member,
             tasks: m.membership.target(),
+            epoch: m.membership.identity().map(|identity| identity.member_epoch),
             settled: m.membership.is_settled(),
             heartbeats: m.heartbeats,
         }));

@@ -147,6 +147,7 @@ impl StreamsControl {
         b.owners.update_members(self.members.iter().map(|m| MemberStatus {
             member: m.link.member,
             tasks: m.membership.target(),
+            epoch: m.membership.identity().map(|identity| identity.member_epoch),
             settled: m.membership.is_settled(),
             heartbeats: m.heartbeats,
         }));

@@ -8,23 +8,13 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     cluster::{self, ErrorClass, GroupAdmin, GroupClient, GroupKind, GroupRequest, HeartbeatRequest},
-    config::StreamsConfig,
     error::{Error, ErrorKind, Result},
-    runtime::shared::{blueprint::Blueprint, state_machine::StateMachine, stop_flags::StopFlags},
+    runtime::shared::{blueprint::Blueprint, ids::member_prefix, state_machine::StateMachine, stop_flags::StopFlags},
 };
 
 /// The timeout is short, because the request blocks the control thread's heartbeats.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-
-/// Returns the part of a member ID before the thread number. In a classic group, the ID is the `group.instance.id`.
-pub(crate) fn member_prefix(config: &StreamsConfig, process_id: &str) -> String {
-    match &config.group.instance_name {
-        None => format!("{process_id}-"),
-        Some(name) if config.group.is_classic() => format!("{name}-"),
-        Some(name) => format!("{name}@{process_id}-"),
-    }
-}
 
 /// Returns the IDs of the members with this instance name, and the total number of members in the group.
 pub(crate) fn find_members_by_name(

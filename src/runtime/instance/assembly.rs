@@ -22,7 +22,7 @@ use crate::{
     membership::{MemberConfig, Timing},
     runtime::{
         Next,
-        control::{ClassicControl, Control, GroupLeader, StreamsControl, takeover::member_prefix},
+        control::{ClassicControl, Control, GroupLeader, StreamsControl},
         io::wake::Park,
         restore::{
             globals::{GlobalThreadFactory, Globals},
@@ -31,6 +31,7 @@ use crate::{
         },
         shared::{
             blueprint::Blueprint,
+            ids::{member_prefix, transactional_id},
             link::{ControlHandle, MemberLink, MemberShared, ThreadLink, ToControl},
             state_machine::{State, ThreadState},
             stop_flags::UncaughtAction,
@@ -146,10 +147,13 @@ pub(crate) fn stream_threads(topology: &Topology, config: &StreamsConfig) -> usi
     }
 }
 
+fn instance_id(b: &Blueprint) -> &str {
+    b.config.group.instance_name.as_deref().unwrap_or(b.engine.process_id())
+}
+
 fn client_id(b: &Blueprint) -> String {
-    let instance = b.config.group.instance_name.as_deref().unwrap_or(b.engine.process_id());
     let configured = b.config.client_id.clone();
-    configured.unwrap_or_else(|| format!("{}-{instance}", b.config.application_id))
+    configured.unwrap_or_else(|| format!("{}-{}", b.config.application_id, instance_id(b)))
 }
 
 pub(crate) struct StreamThreadFactory {
@@ -315,13 +319,8 @@ impl StreamThreadFactory {
 
     fn producer_factory(&self) -> ProducerFactory {
         let b = &self.blueprint;
-        // A replacement thread reuses the transactional ID, which aborts its predecessor's open transaction. The `@`
-        // prevents collisions with the IDs of other applications, because no application ID contains it.
-        let instance = match &b.config.group.instance_name {
-            Some(name) => format!("@{name}"),
-            None => b.engine.process_id().to_owned(),
-        };
-        let id = format!("{}-{instance}-{}", b.config.application_id, self.index + 1);
+        // A replacement thread reuses the transactional ID, which aborts its predecessor's open transaction.
+        let id = transactional_id(&b.config, instance_id(b), self.index + 1);
         let config = ProducerConfig {
             client_id: format!("{}-producer", self.name),
             transactional_id: b.config.exactly_once().then_some(id),

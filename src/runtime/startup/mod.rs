@@ -84,7 +84,7 @@ impl Startup {
                 _ => break (config, deployed?),
             }
         };
-        choice.log(&config.application_id);
+        choice.log(&config);
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),

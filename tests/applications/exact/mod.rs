@@ -3,6 +3,7 @@
 mod broker_time;
 mod custom_windows;
 mod exceptions;
+mod failover;
 mod implied;
 mod partitions;
 mod placement;

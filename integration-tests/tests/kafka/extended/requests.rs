@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     path::Path,
     process::Command,
+    time::Instant,
 };
 
 use millstream::{Client, client::RequestError, prelude::*};
@@ -114,6 +115,14 @@ fn positions<'a>(replies: impl Iterator<Item = &'a str>) -> BTreeMap<i64, i64> {
     positions
 }
 
+fn assert_counted_once(positions: &BTreeMap<i64, i64>, requests: i64, groups: i64) {
+    let mut found: Vec<_> = positions.iter().map(|(n, position)| (n % groups, *position)).collect();
+    let mut expected: Vec<_> = (0..requests).map(|n| (n % groups, n / groups + 1)).collect();
+    found.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(found, expected);
+}
+
 fn survives_kills(groups: i64, options: &[&str]) {
     let (server, dir, name) = (
         KafkaServer::shared().unwrap(),
@@ -154,11 +163,7 @@ fn survives_kills(groups: i64, options: &[&str]) {
     let (received, written) = (received(), observer.read_committed(&output).unwrap());
     let replies = written.iter().map(|reply| reply.value_text());
     let positions = positions(replies.chain(received.iter().flat_map(|text| text.lines())));
-    let mut found: Vec<_> = positions.iter().map(|(n, position)| (n % groups, *position)).collect();
-    let mut expected: Vec<_> = (0..REQUESTS).map(|n| (n % groups, n / groups + 1)).collect();
-    found.sort_unstable();
-    expected.sort_unstable();
-    assert_eq!(found, expected);
+    assert_counted_once(&positions, REQUESTS, groups);
     assert!(written.len() as i64 > 2 * REQUESTS, "most replies are repeated ones");
     println!("{REQUESTS} requests had {} replies", written.len());
 }
@@ -173,4 +178,55 @@ fn requests_are_processed_once_while_instances_and_callers_are_killed() {
 #[test]
 fn requests_are_processed_once_with_commit_when_idle() {
     survives_kills(3, &["--repartition", "--commit-when-idle"]);
+}
+
+/// Two instances get 200 requests a second, and one is killed without a replacement. Callers retry every five seconds.
+#[test]
+fn replies_resume_within_15_s_after_an_instance_is_killed() {
+    const COUNT: u32 = 5_000;
+    let (server, dir, name) = (
+        KafkaServer::shared().unwrap(),
+        tempfile::tempdir().unwrap(),
+        unique("failover"),
+    );
+    let (observer, [input, output]) = (server.observer().unwrap(), ["in", "out"].map(|t| format!("{name}-{t}")));
+    observer
+        .create_topic_with(&input, 12, &[("message.timestamp.type", "LogAppendTime")])
+        .unwrap();
+    observer.create_topic(&output, 4).unwrap();
+    let options = ["--name", &name, "--exact", "--repartition", "--standby-replicas", "1"];
+    let [victim, _survivor] = ["a", "b"].map(|role| spawn(&server, dir.path(), role, &options));
+    let client = server
+        .access()
+        .connect()
+        .unwrap()
+        .requester::<i64, i64, String>(&input, &output)
+        .unwrap();
+    let call = async |n: u32| {
+        tokio::time::sleep(millis(5) * n).await;
+        let (start, n) = (Instant::now(), i64::from(n));
+        loop {
+            match client.request(n % 7, n).id(n.to_string()).timeout(seconds(5)).await {
+                Err(RequestError::NotSent(_) | RequestError::Unknown(_)) if start.elapsed() < TIMEOUT => {}
+                reply => return (reply.unwrap(), Instant::now()),
+            }
+        }
+    };
+    let replies = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        call(0).await;
+        let kill = async {
+            tokio::time::sleep(seconds(10)).await;
+            drop(victim);
+        };
+        tokio::join!(futures::future::join_all((0..COUNT).map(|n| call(n))), kill).0
+    });
+    assert_counted_once(&positions(replies.iter().map(|(reply, _)| &**reply)), COUNT.into(), 3);
+    // Requests seven apart have the same key, so this is the longest pause of any partition.
+    let pauses = replies
+        .iter()
+        .zip(&replies[7..])
+        .map(|((_, before), (_, after))| *after - *before);
+    let pause = pauses.max().unwrap();
+    println!("replies paused for {pause:.1?}");
+    assert!((seconds(5)..seconds(15)).contains(&pause));
 }

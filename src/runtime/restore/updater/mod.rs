@@ -206,7 +206,7 @@ impl StateUpdater {
             commands,
             metrics: b.metrics.clone(),
             state: b.state.clone(),
-            upkeep: Upkeep::new(b, handle.processed.clone()),
+            upkeep: Upkeep::new(b, client_id, handle.processed.clone(), waker.clone())?,
             cluster_hash: None,
             tombstone_retention: TombstoneRetention::default(),
             positions,

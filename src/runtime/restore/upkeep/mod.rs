@@ -1,6 +1,7 @@
-//! Periodic topic maintenance. It runs on the state updater's thread, where waiting for brokers delays neither
+//! Periodic maintenance. It runs on the state updater's thread, where waiting for brokers delays neither
 //! heartbeats nor processing.
 
+mod departures;
 mod manifest;
 mod partitions;
 mod purge;
@@ -8,6 +9,7 @@ mod replicas;
 
 use std::{sync::Arc, time::Duration};
 
+use departures::Departures;
 use manifest::ManifestCheck;
 use partitions::PartitionCountRefresh;
 use purge::Purge;
@@ -16,7 +18,7 @@ use replicas::ReplicationCheck;
 
 use super::updater::earlier_wakeup;
 use crate::{
-    cluster::Admin,
+    cluster::{self, Admin, Waker},
     runtime::{Next, shared::blueprint::Blueprint},
 };
 
@@ -48,6 +50,7 @@ impl PeriodicTimer {
 }
 
 pub(crate) struct Upkeep {
+    departures: Option<Departures>,
     purge: Purge,
     partitions: PartitionCountRefresh,
     replicas: ReplicationCheck,
@@ -55,13 +58,19 @@ pub(crate) struct Upkeep {
 }
 
 impl Upkeep {
-    pub(in crate::runtime) fn new(b: &Arc<Blueprint>, processed: Arc<PurgeableOffsets>) -> Self {
-        Self {
+    pub(in crate::runtime) fn new(
+        b: &Arc<Blueprint>,
+        client_id: &str,
+        processed: Arc<PurgeableOffsets>,
+        waker: Arc<dyn Waker>,
+    ) -> cluster::Result<Self> {
+        Ok(Self {
+            departures: Departures::new(b, client_id, waker)?,
             purge: Purge::new(processed, b.config.repartition_purge_interval),
             partitions: PartitionCountRefresh::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
             replicas: ReplicationCheck::new(&b.topology, &b.config.application_id),
             manifest: ManifestCheck::new(b),
-        }
+        })
     }
 
     pub(in crate::runtime) fn awaits_manifest(&self) -> bool {
@@ -74,6 +83,9 @@ impl Upkeep {
             self.replicas.check(admin);
         }
         let mut next = self.purge.step(admin, now);
+        if let Some(departures) = &mut self.departures {
+            next = earlier_wakeup(next, departures.step(now));
+        }
         if let Some(check) = self.manifest.as_mut().filter(|_| running) {
             match check.step(admin, now) {
                 Some(pause) => next = earlier_wakeup(next, Next::WaitUntil(now + pause)),

@@ -1,8 +1,8 @@
 //! Chooses between the streams and the classic group protocol if `group_protocol` is not set.
 //!
 //! An existing group keeps its protocol even while it is empty, so neither a broker upgrade nor an outage changes it. A
-//! new group uses the streams protocol if the brokers support it. The group coordinator supplies both facts, so
-//! instances that start together make the same choice.
+//! new group uses the streams protocol if the brokers support it, unless it is that of a service. The group coordinator
+//! supplies both facts, so instances that start together make the same choice.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,7 +36,7 @@ impl ProtocolChoice {
         let deadline = timer.now().elapsed + timeout;
         loop {
             let in_time = timer.now().elapsed < deadline;
-            match look_up(cluster, &config.application_id) {
+            match look_up(cluster, config) {
                 Err(error) if error.class != ErrorClass::Fatal && in_time => timer.pause(BACKOFF).await,
                 Err(error) if error.code == UNSUPPORTED_VERSION => return Ok(UNKNOWN),
                 found => return Ok(found?),
@@ -56,8 +56,17 @@ impl ProtocolChoice {
         Ok(Arc::new(config))
     }
 
-    pub(crate) fn log(&self, group: &str) {
+    pub(crate) fn log(&self, config: &StreamsConfig) {
+        let (group, settings) = (&config.application_id, &config.group);
         tracing::info!(group, protocol = ?self.protocol, "joining with this protocol because {}", self.reason);
+        if settings.is_service && !settings.is_classic() && settings.session_timeout.is_none() {
+            tracing::warn!(
+                group,
+                "if an instance dies, requests wait for the session timeout of the streams group, 45 s by default: \
+                 lower group.streams.min.session.timeout.ms on the brokers and set session_timeout, or stop all \
+                 instances and choose GroupProtocol::Classic"
+            );
+        }
     }
 }
 
@@ -66,7 +75,8 @@ const UNKNOWN: ProtocolChoice = ProtocolChoice {
     reason: "the cluster does not describe its groups",
 };
 
-fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<ProtocolChoice> {
+fn look_up(cluster: &dyn Cluster, config: &StreamsConfig) -> cluster::Result<ProtocolChoice> {
+    let group = &config.application_id;
     // Use a new connection, because a broker reports its features only when a connection opens.
     let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
         return Ok(UNKNOWN);
@@ -74,6 +84,7 @@ fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<ProtocolChoice
     let (protocol, reason) = match groups.protocol(group, REQUEST_TIMEOUT)? {
         Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
         Some(_) => (GroupProtocol::Classic, "the existing group uses it"),
+        None if config.group.is_service => (GroupProtocol::Classic, "it allows a short session timeout"),
         None => match groups.describe(group, REQUEST_TIMEOUT) {
             Ok(_) => (GroupProtocol::Streams, "the cluster has streams groups"),
             Err(error) if error.code == UNSUPPORTED_VERSION => {
