@@ -7,7 +7,6 @@ use super::{HandlerState, ProcessError, ProcessErrorKind, ProcessResult};
 #[derive(Clone, Default)]
 pub(crate) struct ExactRules {
     pub(crate) is_exact: bool,
-    pub(crate) orders_output: bool,
     pub(crate) refuses_wall_clock: bool,
     pub(crate) refuses_punctuations: bool,
     /// The nodes that write, read or store the updates that one part of a table operator sends to another.

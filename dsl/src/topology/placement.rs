@@ -12,10 +12,7 @@ use std::{
 use super::{
     OffsetReset, Subtopology, TopicRef, Topology,
     growth::stateful_inputs,
-    node::{
-        Node, Role, ancestors, depth_first_upstream, descendants, internal_sink, is_internal, store_users,
-        topic_readers, topics_read,
-    },
+    node::{Node, Role, depth_first_upstream, descendants, is_internal, store_users, topic_readers, topics_read},
     source_errors::own_errors,
 };
 use crate::{
@@ -82,9 +79,8 @@ impl Topology {
             return Vec::new();
         }
         let (mut keyed, sources) = (stateful_inputs(self, part), part.sources.iter().zip(&part.resets));
-        if data.analysis.exact_rules.orders_output {
-            keyed.extend(merged_into_output(&data.nodes, part));
-        }
+        let outputs = self.keyed_inputs().iter().filter(|inputs| inputs.is_sink);
+        keyed.extend(outputs.flat_map(|inputs| inputs.topics.clone()));
         let placed = sources.filter(|(topic, _)| !is_internal(topic) && keyed.contains(topic));
         let inputs = placed.filter_map(|(topic, reset)| {
             Some(PlacedInput {
@@ -118,11 +114,4 @@ impl Topology {
             }
         }
     }
-}
-
-fn merged_into_output(nodes: &[Node], part: &Subtopology) -> Vec<TopicRef> {
-    let is_output = |n: &&usize| nodes[**n].is_sink() && internal_sink(&nodes[**n]).is_none();
-    let outputs = part.nodes.iter().filter(is_output);
-    let inputs = outputs.map(|n| topics_read(nodes, ancestors(nodes, *n)));
-    inputs.filter(|topics| topics.len() > 1).flatten().collect()
 }

@@ -18,7 +18,6 @@ pub(super) fn plan(writer: &TopologyWriter, order: &OrderPlan) -> ExactRules {
     let versioned = globals.filter(|store| store.lead_ms.is_some() && refuses(Risk::UnversionedGlobalTable));
     ExactRules {
         is_exact: true,
-        orders_output: refuses(Risk::OutputOrder),
         refuses_wall_clock: refuses(Risk::WallClock),
         refuses_punctuations: refuses(Risk::Punctuation),
         refused_stores: versioned.map(|store| store.spec.name.clone()).collect(),

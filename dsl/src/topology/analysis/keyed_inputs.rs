@@ -22,7 +22,7 @@ pub struct KeyedInputs {
     /// Kafka Streams, because Kafka Streams accepts any partition counts for them.
     pub is_required: bool,
     /// Whether it is a sink of an exact topology.
-    is_sink: bool,
+    pub(in crate::topology) is_sink: bool,
 }
 
 #[doc(hidden)]
@@ -69,7 +69,7 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
     for sink in (0..nodes.len()).filter(|n| orders_output && is_output(writer, &nodes[*n])) {
         let upstream = same_topic(nodes, sink).flat_map(|n| ancestors(nodes, n));
         let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
-        if topics.len() > 1 && !found.iter().any(|known| known.topics == topics) {
+        if topics.len() > 1 && !found.iter().any(|known| known.is_sink && known.topics == topics) {
             found.push(KeyedInputs {
                 operator: writer.name_with_location(sink),
                 topics,
