@@ -169,6 +169,10 @@ pub(super) enum Op {
 }
 
 impl Op {
+    pub(super) fn is_sliding(self) -> bool {
+        matches!(self, Self::Window(window) if matches!(window.windows, Windows::Sliding(_)))
+    }
+
     /// Returns the longest time for which the operator can delay a result, such as a window's size plus its grace.
     pub(super) fn span(self) -> i64 {
         match self {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::REQUEST_TIMEOUT;
 use crate::{
-    cluster::{Admin, ErrorClass},
+    cluster::Admin,
     dsl::{engine::Topology, topology::EventTime},
-    runtime::shared::topology::external_names,
+    runtime::{io::retry::is_transient, shared::topology::external_names},
 };
 
 /// The assumed bound on the skew between the clocks of the brokers.
@@ -51,13 +51,10 @@ impl MaxDelay {
             return;
         }
         let types = admin.topic_setting(&self.topics, "message.timestamp.type", REQUEST_TIMEOUT);
-        let is_transient = types.as_ref().is_err_and(|error| error.class != ErrorClass::Fatal);
-        self.check_at = now
-            + if is_transient {
-                super::REFRESH_INTERVAL
-            } else {
-                CHECK_INTERVAL
-            };
+        self.check_at = match &types {
+            Err(error) if is_transient(error.class) => now + super::REFRESH_INTERVAL,
+            _ => now + CHECK_INTERVAL,
+        };
         let uses_broker_time =
             types.is_ok_and(|types| types.iter().all(|kind| kind.as_deref() == Some("LogAppendTime")));
         if std::mem::replace(&mut self.uses_broker_time, uses_broker_time) != uses_broker_time {

@@ -18,7 +18,7 @@ use millstream::testing::Simulator;
 
 use super::compare::expected_sequences;
 use super::model::{self, Results};
-use super::plan::{Node, Op, Plan, Windows};
+use super::plan::{Node, Op, Plan};
 use super::{build, draw};
 pub(super) use choice::plan;
 use discard::{Discard, Method};
@@ -80,10 +80,6 @@ fn meets_other_input(plan: &Plan, node: usize) -> bool {
         downstream.extend((own > 0).then_some(n));
         own > 0 && own < node.inputs.len()
     })
-}
-
-fn is_sliding(node: &Node) -> bool {
-    matches!(node.op, Op::Window(window) if matches!(window.windows, Windows::Sliding(_)))
 }
 
 fn can_append(nodes: &[Node], plan: &Plan) -> bool {
@@ -192,7 +188,7 @@ impl Change {
                 toggled(index).is_some_and(|other| agrees(&other))
             }
             // Only the rules of Kafka Streams can emit a sliding window twice.
-            Edit::Ordering | Edit::Exact if plan.nodes.iter().any(is_sliding) => {
+            Edit::Ordering | Edit::Exact if plan.nodes.iter().any(|node| node.op.is_sliding()) => {
                 toggled(index).is_some_and(|other| agrees(&other))
             }
             // Over time, a partition sees keys of both encodings. With one partition, it sees all keys.

@@ -104,19 +104,10 @@ fn is_documented_exception(plan: &Plan, op: Op) -> bool {
                 })
         )
     };
-    let is_sliding = |op| {
-        matches!(
-            op,
-            Op::Window(Window {
-                windows: Windows::Sliding(_),
-                ..
-            })
-        )
-    };
     let has = |test: &dyn Fn(Op) -> bool| plan.nodes.iter().any(|node| test(node.op));
     match op {
         Op::TableJoin(_) => plan.caches || has(&is_suppress),
-        Op::Regroup { .. } | Op::TableFilter { .. } => has(&is_session) || has(&is_sliding) || has(&is_suppress),
+        Op::Regroup { .. } | Op::TableFilter { .. } => has(&is_session) || has(&Op::is_sliding) || has(&is_suppress),
         Op::ForeignKey { .. } => has(&is_suppress),
         _ => false,
     }
