@@ -46,17 +46,17 @@ impl KeyRoutes {
         else {
             return Ok(());
         };
-        let sample = (0..records.len())
-            .step_by(1 + records.len() / SAMPLE_RECORDS)
-            .map(|n| records.get(n));
+        let records = (0..records.len()).map(|n| records.get(n));
         // A record without a stamp is from another producer, such as a replay of dead letters.
-        let own = sample.filter(|record| {
+        let own = records.filter(|record| {
             record
                 .value
                 .and_then(unstamped)
                 .is_some_and(|value| Some(value) != record.value)
         });
-        let mut keys = own.filter_map(|record| partition_key(route, record.key?));
+        let mut keys = own
+            .filter_map(|record| partition_key(route, record.key?))
+            .take(SAMPLE_RECORDS);
         if keys.all(|key| partition_of(&key, count) == partition.partition) {
             return Ok(());
         }
