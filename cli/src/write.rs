@@ -7,7 +7,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError},
 };
-use millstream_files::{FileInput, Quoting, TimeUnit};
+use millstream_files::{FileInput, flags::FileFlags};
 use serde_json::{Value, json};
 
 use crate::{
@@ -19,6 +19,7 @@ use crate::{
 };
 
 #[derive(Args)]
+#[command(mut_arg("time_format", |flag| flag.requires("time")), mut_arg("time_unit", |flag| flag.requires("time")))]
 pub(crate) struct Write {
     /// The topic, which must exist.
     topic: String,
@@ -33,33 +34,11 @@ pub(crate) struct Write {
     /// The column with the date, if --time has only the time of day.
     #[arg(long, value_name = "COLUMN", requires = "time")]
     date: Option<String>,
-    /// The format of times that are not ISO 8601, such as '%d/%m/%Y %H:%M'.
-    #[arg(long, value_name = "FORMAT", requires = "time")]
-    time_format: Option<String>,
-    /// The unit of times that are numbers: d, h, s, ms, us or ns (default: detected).
-    #[arg(long, value_name = "UNIT", requires = "time")]
-    time_unit: Option<TimeUnit>,
     /// Send this column as a JSON string even if it has only digits; may be repeated.
     #[arg(long, value_name = "COLUMN")]
     text: Vec<String>,
-    /// The delimiter of CSV (default: detected).
-    #[arg(long, value_name = "CHARACTER")]
-    delimiter: Option<char>,
-    /// The decimal mark of CSV: . or , (default: detected).
-    #[arg(long, value_name = "CHARACTER")]
-    decimal_mark: Option<char>,
-    /// The line of the CSV header (default: detected).
-    #[arg(long, value_name = "NUMBER")]
-    header_line: Option<u64>,
-    /// The quoting of CSV: doubled, backslash (Spark), none or postgres-text.
-    #[arg(long, value_name = "KIND", default_value = "doubled")]
-    quoting: Quoting,
-    /// The columns of CSV without a header, such as card,,amount. An empty name skips its column.
-    #[arg(long, value_name = "NAMES")]
-    column_names: Option<String>,
-    /// Read CSV rows that are not UTF-8 as Windows-1252.
-    #[arg(long)]
-    windows_1252: bool,
+    #[command(flatten)]
+    flags: FileFlags,
 }
 
 impl Write {
@@ -121,25 +100,14 @@ impl Write {
     }
 
     fn input(&self, now: i64) -> FileInput<Value> {
-        let mut input = FileInput::<Value>::open(&self.file).arrival_order().time(move |_| now);
+        let mut input = self.flags.open::<Value>(&self.file).arrival_order().time(move |_| now);
         input = self.key.iter().fold(input, FileInput::key_column);
         input = self.time.iter().fold(input, FileInput::time_column);
         input = self.text.iter().fold(input, FileInput::text_column);
-        input = self.time_format.iter().fold(input, FileInput::time_format);
-        input = self.time_unit.into_iter().fold(input, FileInput::time_unit);
-        input = self.delimiter.into_iter().fold(input, FileInput::delimiter);
-        input = self.decimal_mark.into_iter().fold(input, FileInput::decimal_mark);
-        input = self.header_line.into_iter().fold(input, FileInput::header_line);
         if let (Some(date), Some(time)) = (&self.date, &self.time) {
             input = input.date_and_time_columns(date, time);
         }
-        if let Some(names) = &self.column_names {
-            input = input.column_names(names.split(',').map(str::trim));
-        }
-        if self.windows_1252 {
-            input = input.windows_1252();
-        }
-        input.quoting(self.quoting)
+        input
     }
 
     fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
@@ -168,15 +136,10 @@ impl Write {
 
 /// Replaces the methods of `FileInput` that an error names with the flags of this command.
 fn with_flags(error: &str) -> String {
-    let error = error
-        .replace("call `windows_1252`", "add `windows_1252`")
+    FileFlags::name_in(error)
         .replace("`date_and_time_columns`", "`--time`")
         .replace(
             "`key_column`, `time_column` or `tombstone_column`",
             "`--key`, `--time` or `--date`",
-        );
-    let options = "time_format time_unit delimiter decimal_mark header_line quoting column_names windows_1252";
-    options.split(' ').fold(error, |error, option| {
-        error.replace(&format!("`{option}`"), &format!("`--{}`", option.replace('_', "-")))
-    })
+        )
 }

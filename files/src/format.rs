@@ -6,6 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{FileInput, FileOutput, problem::Problem};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "_flags", derive(clap::ValueEnum))]
 pub(crate) enum Format {
     Csv,
     JsonLines,

@@ -16,6 +16,9 @@
 //! let input = FileInput::<Payment>::open("2025/*.csv.gz").key(|p| p.card.clone()).time(|p| p.at);
 //! let output = FileOutput::<Payment>::create("suspicious.jsonl");
 //! ```
+#[cfg(feature = "_flags")]
+#[doc(hidden)]
+pub mod flags;
 mod format;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/files.md")]

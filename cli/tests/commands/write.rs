@@ -70,11 +70,12 @@ fn write_warns_about_retention() {
 #[test]
 fn write_has_the_flags_that_its_errors_name() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
-    let csv = write_file(&folder, "a.csv", "");
+    let csv = write_file(&folder, "part-00000", "");
     std::fs::write(&csv, b"1,\"7\\\" wide\"\n2,caf\xe9\n").unwrap();
     let mut command = vec!["write", "lines", &csv];
     for flag in [
-        &["--column-names", ",note"][..],
+        &["--file-format", "csv"][..],
+        &["--column-names", ",note"],
         &["--quoting", "Backslash"],
         &["--windows-1252"],
     ] {

@@ -8,6 +8,7 @@ mod extended {
     };
 
     use millstream_files::{FileInput, FileOutput, Quoting, Timestamp};
+    use millstream_test_broker::PostgresServer;
     use serde::{Deserialize, Serialize};
     use serde_json::Value;
 
@@ -109,6 +110,25 @@ mod extended {
         }
     }
 
+    /// Loads the rows of `polars.jsonl`, and exports them with the default options of each format.
+    fn export_from_postgres(folder: &Folder) {
+        let server = PostgresServer::start().unwrap();
+        let rows = Vec::from_iter(folder.text("polars.jsonl").lines().map(str::to_owned)).join(",");
+        server.write_file("sales.json", format!("[{rows}]").as_bytes()).unwrap();
+        let sales = "SELECT * FROM json_to_recordset(pg_read_file('sales.json')::json) \
+            AS sale (id uuid, shop text, amount float8, note text, day date, clock time)";
+        for (name, options) in [
+            ("postgres.txt", ""),
+            ("postgres.csv", "CSV"),
+            ("postgres-header.csv", "CSV HEADER"),
+        ] {
+            folder.file(
+                name,
+                server.sql(&format!("COPY ({sales}) TO STDOUT {options}")).unwrap(),
+            );
+        }
+    }
+
     #[test]
     fn seeded_rows_survive_partitions_and_dialects() {
         #[derive(Debug, PartialEq, Deserialize)]
@@ -120,12 +140,18 @@ mod extended {
         }
         let folder = Folder::new();
         run_script("write-seeded", &[&folder.path("")]);
+        export_from_postgres(&folder);
         let expected: Vec<Sale> = serde_json::from_str(&folder.text("expected")).unwrap();
         for name in folder.names().iter().filter(|name| *name != "expected") {
             let mut input = FileInput::<Sale>::open(folder.path(name)).date_and_time_columns("day", "clock");
-            if name == "backslash.csv" {
+            let without_header = [
+                ("backslash.csv", Quoting::Backslash),
+                ("postgres.csv", Quoting::Doubled),
+                ("postgres.txt", Quoting::PostgresText),
+            ];
+            if let Some((_, quoting)) = without_header.into_iter().find(|(file, _)| file == name) {
                 input = input
-                    .quoting(Quoting::Backslash)
+                    .quoting(quoting)
                     .column_names(["id", "shop", "amount", "note", "day", "clock"]);
             }
             let mut found = rows(input);

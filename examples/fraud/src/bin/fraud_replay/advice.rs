@@ -1,11 +1,13 @@
 //! Rewrites an error of `millstream-files` for the command line, and adds the commands that may avoid it.
+use millstream_files::flags::FileFlags;
+
 use crate::{
     columns::{find_column, find_date},
     payments::Layout,
 };
 
 /// Advice that would require a code change, and its replacement.
-const REWORDINGS: [(&str, &str); 7] = [
+const REWORDINGS: [(&str, &str); 6] = [
     (
         " or the field's type, or install a deserialization handler that skips the row",
         "",
@@ -18,11 +20,10 @@ const REWORDINGS: [(&str, &str); 7] = [
     (" in `date_and_time_columns`", ""),
     ("read the field as a `String`, or ", ""),
     ("(`column`", "(`--time`, `--card`, `--amount`"),
-    ("call `windows_1252`", "add `windows_1252`"),
 ];
-const OPTIONS: &str = "time_format time_unit delimiter decimal_mark header_line quoting column_names windows_1252";
 /// A part of an error, and flags that may help. Capitals stand for what only the user knows.
-const REMEDIES: [(&str, &str); 13] = [
+const REMEDIES: [(&str, &str); 14] = [
+    ("`--file-format`", "--file-format FORMAT"),
     ("`--time COLUMN`", "--time COLUMN"),
     ("`--date COLUMN`", "--date COLUMN"),
     ("`--card COLUMN`", "--card COLUMN"),
@@ -43,10 +44,7 @@ const KNOWN_UNITS: [(&str, &str); 3] = [("nameorig", "h"), ("zipcodeori", "d"), 
 pub(crate) fn explain(error: &str, layout: Option<&Layout>) -> String {
     let mut error = REWORDINGS
         .iter()
-        .fold(error.to_owned(), |error, (old, new)| error.replace(old, new));
-    for option in OPTIONS.split(' ') {
-        error = error.replace(&format!("`{option}`"), &format!("`--{}`", option.replace('_', "-")));
-    }
+        .fold(FileFlags::name_in(error), |error, (old, new)| error.replace(old, new));
     let remedies = REMEDIES.iter().filter(|(part, _)| error.contains(part));
     let mut choices = Vec::from_iter(remedies.map(|(_, flags)| (*flags).to_owned()));
     choices.extend(layout.into_iter().flat_map(|layout| time_flags(&error, layout)));

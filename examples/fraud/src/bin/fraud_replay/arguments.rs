@@ -2,7 +2,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use millstream_files::{FileInput, FileOutput, Quoting, TimeUnit};
+use millstream_files::{FileInput, FileOutput, flags::FileFlags};
 use serde::de::DeserializeOwned;
 
 use crate::{columns::Columns, rules::Verdict};
@@ -19,47 +19,13 @@ pub(crate) struct Arguments {
     /// Write all alerts to this file, in the format of its extension.
     #[arg(long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
-    /// The format of times that are not ISO 8601, such as '%d/%m/%Y %H:%M'.
-    #[arg(long, value_name = "FORMAT")]
-    pub(crate) time_format: Option<String>,
-    /// The unit of times that are numbers: d, h, s, ms, us or ns (default: detected).
-    #[arg(long, value_name = "UNIT")]
-    time_unit: Option<TimeUnit>,
-    /// The delimiter of CSV (default: detected).
-    #[arg(long, value_name = "CHARACTER")]
-    delimiter: Option<char>,
-    /// The decimal mark of CSV: . or , (default: detected).
-    #[arg(long, value_name = "CHARACTER")]
-    decimal_mark: Option<char>,
-    /// The line of the CSV header (default: detected).
-    #[arg(long, value_name = "NUMBER")]
-    header_line: Option<u64>,
-    /// The quoting of CSV: doubled, backslash (Spark), none or postgres-text.
-    #[arg(long, value_name = "KIND", default_value = "doubled")]
-    quoting: Quoting,
-    /// The columns of CSV without a header, such as card,,amount. An empty name skips its column.
-    #[arg(long, value_name = "NAMES")]
-    column_names: Option<String>,
-    /// Read CSV rows that are not UTF-8 as Windows-1252.
-    #[arg(long)]
-    windows_1252: bool,
+    #[command(flatten)]
+    pub(crate) flags: FileFlags,
 }
 
 impl Arguments {
     pub(crate) fn input<V: DeserializeOwned>(&self) -> FileInput<V> {
-        let mut input = FileInput::open(&self.file).sort();
-        input = self.time_format.iter().fold(input, FileInput::time_format);
-        input = self.time_unit.into_iter().fold(input, FileInput::time_unit);
-        input = self.delimiter.into_iter().fold(input, FileInput::delimiter);
-        input = self.decimal_mark.into_iter().fold(input, FileInput::decimal_mark);
-        input = self.header_line.into_iter().fold(input, FileInput::header_line);
-        if let Some(names) = &self.column_names {
-            input = input.column_names(names.split(',').map(str::trim));
-        }
-        if self.windows_1252 {
-            input = input.windows_1252();
-        }
-        input.quoting(self.quoting)
+        self.flags.open(&self.file).sort()
     }
 
     pub(crate) fn alert_file(&self) -> Result<Option<FileOutput<Verdict>>, String> {

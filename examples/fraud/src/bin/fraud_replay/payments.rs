@@ -109,7 +109,7 @@ impl Payments {
         file = match &chosen.date[..] {
             [] => file.time_column(&chosen.time),
             [date] => file.date_and_time_columns(date, &chosen.time),
-            [_, _, _] if arguments.time_format.is_some() => {
+            [_, _, _] if arguments.flags.time_format.is_some() => {
                 return Err("a date in three columns has no format; remove `--time-format`");
             }
             [year, month, day] => file
