@@ -34,8 +34,6 @@ pub struct OrderProgress {
     pub announced_ms: Option<i64>,
     /// The number of records that were written more than `max_delay` late.
     pub late_records: u64,
-    /// Whether a downstream record may be waiting for a marker that could be sent now.
-    pub has_awaited_promise: bool,
 }
 
 impl TaskOrder {
@@ -150,13 +148,12 @@ impl Task {
         Some(order.published_ms)
     }
 
-    /// Returns what has changed since the last call. `seen_ms` is the highest time that the instance has seen.
-    pub fn take_order_progress(&mut self, seen_ms: i64) -> OrderProgress {
+    /// Returns what has changed since the last call.
+    pub fn take_order_progress(&mut self) -> OrderProgress {
         let mut progress = OrderProgress {
             newly_seen_ms: self.newly_seen(),
             ..OrderProgress::default()
         };
-        let Some(order) = &self.order else { return progress };
         for input in &mut self.inputs {
             match &mut input.order {
                 InputOrder::Unordered => {}
@@ -166,13 +163,17 @@ impl Task {
                 InputOrder::Merge(merge) => progress.announced_ms = progress.announced_ms.max(Some(merge.announced_ms)),
             }
         }
+        progress
+    }
+
+    /// Returns whether a promise can rise that other tasks may wait for. `seen_ms` is the instance's highest time.
+    pub fn has_awaited_promise(&self, seen_ms: i64) -> bool {
+        let Some(order) = &self.order else { return false };
         let is_awaited = |writer: &SinkWriter| {
             let (last, _) = writer.promised.get();
             last.time() <= seen_ms && order.promise_of(writer, &self.graph) > last
         };
-        progress.has_awaited_promise =
-            !self.graph.is_emitting() && order.collector.stamper.sinks.iter().flatten().any(is_awaited);
-        progress
+        !self.graph.is_emitting() && order.collector.stamper.sinks.iter().flatten().any(is_awaited)
     }
 
     /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.

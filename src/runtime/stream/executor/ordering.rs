@@ -51,14 +51,14 @@ impl TaskExecutor {
             };
             task.end_scans(consumer)?;
             work.made_progress |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
-            let progress = task.take_order_progress(shared.max_seen_ms());
+            let progress = task.take_order_progress();
             let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
             if let Some(seen) = progress.newly_seen_ms.max(announced_ms) {
                 shared.observe_time(seen);
             }
             publishes |= progress.newly_seen_ms.is_some();
             add(&self.cx.metrics.records_out_of_order, progress.late_records);
-            work.has_awaited_markers |= progress.has_awaited_promise && horizon.has_short_delay;
+            work.has_awaited_markers |= horizon.has_short_delay && task.has_awaited_promise(shared.max_seen_ms());
             if markers_are_due && task.send_markers()? {
                 self.markers_sent_at = now.elapsed;
                 publishes |= config.exactly_once();
