@@ -141,14 +141,20 @@ fn header<'a>(message: &'a Message, name: &str) -> Option<&'a [u8]> {
 pub struct SinkOptions {
     pub(crate) adapter: Arc<dyn Sink>,
     pub(crate) name: Option<String>,
+    pub(crate) headers: Option<Vec<String>>,
+    pub(crate) max_connections: usize,
+    pub(crate) pauses_on_failure: Option<bool>,
 }
 
 impl SinkOptions {
     /// Creates the default options for an adapter.
     pub fn new(adapter: impl Sink) -> Self {
         Self {
+            max_connections: adapter.max_connections(),
             adapter: Arc::new(adapter),
             name: None,
+            headers: None,
+            pauses_on_failure: None,
         }
     }
 
@@ -156,6 +162,27 @@ impl SinkOptions {
     /// beginning. Two sinks of one topic need different names. Default: the topic name.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
+        self
+    }
+
+    /// Publishes only the headers with these names, which may include [control headers](Sink::is_control_header). A dead
+    /// letter keeps all. Default: all but the target's control headers.
+    pub fn headers(mut self, names: &[&str]) -> Self {
+        self.headers = Some(names.iter().map(|name| (*name).to_owned()).collect());
+        self
+    }
+
+    /// Limits the connections that the partitions of this sink share in one instance. Zero fails start-up. Default:
+    /// [`Sink::max_connections`].
+    pub fn max_connections(mut self, connections: usize) -> Self {
+        self.max_connections = connections;
+        self
+    }
+
+    /// Sets whether a failure that would stop the instance, such as a rejected record, only pauses its partition of the sink.
+    /// The partition reports the error and retries at least every 5 s. Default: `true` only for an exact topology.
+    pub fn pause_on_failure(mut self, pauses: bool) -> Self {
+        self.pauses_on_failure = Some(pauses);
         self
     }
 }

@@ -19,7 +19,7 @@ use futures::{
 
 use crate::{
     cluster::Waker,
-    connect::{Batch, ConnectError, ConnectErrorKind, Limit, Sink, SinkPartition, SinkRecord, Source},
+    connect::{Batch, ConnectError, Limit, Source},
     dsl::engine::calls::Spawn,
 };
 
@@ -46,6 +46,11 @@ pub(super) struct AdapterChannel<C, R> {
 }
 
 impl<C, R> AdapterChannel<C, R> {
+    /// Returns `None` after `limit`, and `Some(None)` if no command will follow.
+    pub(super) async fn receive(&mut self, limit: Duration) -> Option<Option<C>> {
+        with_timeout(&*self.executor, limit, self.commands.next()).await
+    }
+
     pub(super) fn reply(&self, reply: R) {
         self.replies.send(Ok(reply)).ok();
         self.waker.wake();
@@ -110,7 +115,7 @@ async fn with_timeout<T>(executor: &dyn Spawn, limit: Duration, future: impl Fut
     }
 }
 
-async fn call<T>(executor: &dyn Spawn, future: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+pub(super) async fn call<T>(executor: &dyn Spawn, future: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     let timed_out = || {
         Err(ConnectError::unavailable(format!(
             "no response within {CALL_TIMEOUT:?}"
@@ -141,7 +146,7 @@ pub(super) async fn read(
     let mut reader = call(&*executor, source.open(&split, position.as_deref())).await?;
     let mut unacknowledged = 0_usize;
     loop {
-        match with_timeout(&*executor, KEEP_ALIVE_INTERVAL, port.commands.next()).await {
+        match port.receive(KEEP_ALIVE_INTERVAL).await {
             Some(Some(ToReader::Read(limit))) => {
                 let batch = call(&*executor, reader.read(limit)).await?;
                 unacknowledged += usize::from(!batch.messages.is_empty());
@@ -157,39 +162,4 @@ pub(super) async fn read(
             None => {}
         }
     }
-}
-
-pub(super) enum FromWriter {
-    /// The writer is open. Contains the next offset, if the target stores one.
-    Opened(Option<i64>),
-    Written(Vec<SinkRecord>),
-    Rejected(Vec<SinkRecord>, ConnectError),
-}
-
-pub(super) async fn write(
-    mut port: AdapterChannel<Vec<SinkRecord>, FromWriter>,
-    sink: Arc<dyn Sink>,
-    (partition, has_published): (SinkPartition, bool),
-) -> Outcome {
-    let executor = port.executor.clone();
-    let mut writer = call(&*executor, sink.open(&partition)).await?;
-    port.reply(FromWriter::Opened(writer.next_offset()));
-    let mut lacks_offset = has_published && writer.next_offset().is_none();
-    while let Some(records) = port.commands.next().await {
-        let written = call(&*executor, writer.write(&records)).await;
-        // Not every target system stores offsets. An offset after a write shows that this target does.
-        if lacks_offset && writer.next_offset().is_some() {
-            lacks_offset = false;
-            tracing::warn!(
-                sink = partition.name,
-                "the target had no offset, so it may lack earlier records; to fill it again, give the sink a new name"
-            );
-        }
-        port.reply(match written {
-            Ok(()) => FromWriter::Written(records),
-            Err(error) if error.kind() == ConnectErrorKind::Rejected => FromWriter::Rejected(records, error),
-            Err(error) => return Err(error),
-        });
-    }
-    Ok(())
 }

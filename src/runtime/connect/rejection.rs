@@ -14,14 +14,14 @@ use crate::{
             retry::{AttemptResult, Failure, pending},
             writer::SourceRecord,
         },
-        shared::connectors::Endpoint,
+        shared::connectors::SinkPlan,
     },
     task::task_name,
 };
 
 pub(super) struct Rejection {
     offset: i64,
-    /// The error that stops the instance. It is set if the production handler returned `Response::Fail`.
+    /// The error that stops the instance or pauses the sink. It is set if the production handler returned `Response::Fail`.
     failure: Option<Error>,
     dead_letter: Option<Outbox>,
     producer: Option<Box<dyn Producer>>,
@@ -31,11 +31,12 @@ impl Rejection {
     pub(super) fn handle(
         cx: &Context,
         args: StepArgs,
-        sink: &Endpoint,
+        plan: &SinkPlan,
         partition: &TopicPartition,
         record: SinkRecord,
         error: ConnectError,
     ) -> Self {
+        let sink = &plan.endpoint;
         let (handlers, headers, offset) = (&cx.blueprint.config.handlers, Headers::new(), record.offset);
         (record.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
         let context = ErrorContext {
@@ -55,31 +56,37 @@ impl Rejection {
                 .offset(offset)
                 .advised("correct the target, or install a production handler that skips the record")
         });
-        let dead_letter = handlers.dead_letter_topic.as_deref().map(|topic| {
-            let mut outbox = Outbox::new(Route {
-                topic: sink.topic.clone(),
-                dead_letters: Some(topic.to_owned()),
-                positions: String::new(),
-                origin: vec![
-                    ("exception", "Production".to_owned()),
-                    ("partition", partition.partition.to_string()),
-                    ("offset", offset.to_string()),
-                    ("sink", sink.name.clone()),
-                ],
-                now_ms: args.now.wall_ms,
-                keyless_partition_seed: offset.cast_unsigned(),
-                partition: None,
+        // A paused sink retries the record, so each attempt would write another dead letter.
+        let is_retried = failure.is_some() && plan.pauses_on_failure;
+        let dead_letter = handlers
+            .dead_letter_topic
+            .as_deref()
+            .filter(|_| !is_retried)
+            .map(|topic| {
+                let mut outbox = Outbox::new(Route {
+                    topic: sink.topic.clone(),
+                    dead_letters: Some(topic.to_owned()),
+                    positions: String::new(),
+                    origin: vec![
+                        ("exception", "Production".to_owned()),
+                        ("partition", partition.partition.to_string()),
+                        ("offset", offset.to_string()),
+                        ("sink", sink.name.clone()),
+                    ],
+                    now_ms: args.now.wall_ms,
+                    keyless_partition_seed: offset.cast_unsigned(),
+                    partition: None,
+                });
+                let record = SourceRecord {
+                    partition: 0,
+                    key: record.key,
+                    value: record.value,
+                    timestamp: record.timestamp,
+                    headers: record.headers,
+                };
+                outbox.push(Target::Topic, record, Some(error.to_string()));
+                outbox
             });
-            let record = SourceRecord {
-                partition: 0,
-                key: record.key,
-                value: record.value,
-                timestamp: record.timestamp,
-                headers: record.headers,
-            };
-            outbox.push(Target::Topic, record, Some(error.to_string()));
-            outbox
-        });
         Self {
             offset,
             failure,

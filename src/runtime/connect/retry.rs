@@ -23,9 +23,13 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    pub(super) fn record_failure(&mut self, status: &StatusEntry, error: &Error, now: Duration) {
+    pub(super) fn back_off(&mut self, now: Duration) {
         self.next_attempt_at = now + (FIRST_BACKOFF * (1 << self.failures.min(8))).min(MAX_BACKOFF);
         self.failures = self.failures.saturating_add(1);
+    }
+
+    pub(super) fn record_failure(&mut self, status: &StatusEntry, error: &Error, now: Duration) {
+        self.back_off(now);
         report(status, error);
         status.update(|status| status.activity = Activity::Retrying);
     }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use super::{event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker};
+use super::{event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker, writers::WriterPool};
 use crate::{
     clock::Now,
     cluster::{
@@ -24,7 +24,7 @@ use crate::{
         Next, REQUEST_TIMEOUT, State,
         shared::{
             blueprint::Blueprint,
-            connectors::{Endpoint, SinkPlan, SourcePlan},
+            connectors::{Endpoint, SourcePlan},
             stop_flags::UncaughtAction,
             topology::find_subtopology,
         },
@@ -39,8 +39,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A split of a source, or a partition of a sink.
 pub(super) trait Worker: Send {
-    /// Returns `Next::Stopped` only if `args.is_stopping` is set. An error stops the instance.
+    /// Returns `Next::Stopped` only if `args.is_stopping` is set. An error stops the instance, or pauses the worker.
     fn step(&mut self, cx: &mut Context, args: StepArgs) -> Result<Next>;
+
+    /// Reports an error that must not stop the instance, and starts again after a backoff.
+    fn pause(&mut self, _cx: &mut Context, _error: &Error, _now: Duration) {}
 
     /// Releases the worker's resources in the shared clients.
     fn release(&mut self, _cx: &mut Context) {}
@@ -93,14 +96,18 @@ impl Context {
 
 enum Plan {
     Source(Arc<SourcePlan>),
-    Sink(Arc<SinkPlan>),
+    Sink(Arc<WriterPool>),
 }
 
 impl Plan {
+    fn pauses_on_failure(&self) -> bool {
+        matches!(self, Self::Sink(sink) if sink.plan.pauses_on_failure)
+    }
+
     fn endpoint(&self) -> (&'static str, &Endpoint) {
         match self {
             Self::Source(source) => ("source", &source.endpoint),
-            Self::Sink(sink) => ("sink", &sink.endpoint),
+            Self::Sink(sink) => ("sink", &sink.plan.endpoint),
         }
     }
 }
@@ -109,6 +116,28 @@ struct Slot {
     worker: Box<dyn Worker>,
     task: TaskId,
     stop_deadline: Option<Duration>,
+}
+
+impl Slot {
+    fn step(&mut self, cx: &mut Context, now: Now, pauses_on_failure: bool) -> Result<Next> {
+        let args = StepArgs {
+            now,
+            task: self.task,
+            is_stopping: self.stop_deadline.is_some(),
+        };
+        match catch_panic(|| self.worker.step(cx, args)) {
+            Err(error) if pauses_on_failure => {
+                self.worker.pause(cx, &error, now.elapsed);
+                Ok(Next::WaitUntil(Duration::MAX))
+            }
+            stepped => stepped,
+        }
+    }
+}
+
+fn catch_panic(step: impl FnOnce() -> Result<Next>) -> Result<Next> {
+    catch_unwind(AssertUnwindSafe(step))
+        .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "its thread has panicked")))
 }
 
 pub(crate) struct ConnectorRunner {
@@ -130,14 +159,14 @@ impl ConnectorRunner {
         client_id: &str,
     ) -> Result<Vec<(Self, Arc<W>)>> {
         let sources = b.connectors.sources.iter().cloned().map(Plan::Source);
-        let plans = sources.chain(b.connectors.sinks.iter().cloned().map(Plan::Sink));
+        let plans = sources.chain(b.connectors.sinks.iter().map(WriterPool::new).map(Plan::Sink));
         let runner = |plan: Plan| {
             let (role, endpoint) = plan.endpoint();
             let (client_id, waker) = (format!("{client_id}-{role}-{}", endpoint.name), Arc::new(W::default()));
             let application_id = &b.config.application_id;
             let group = match &plan {
                 Plan::Source(_) => application_id,
-                Plan::Sink(sink) => &sink.group,
+                Plan::Sink(sink) => &sink.plan.group,
             };
             let cx = Context {
                 blueprint: b.clone(),
@@ -172,9 +201,7 @@ impl ConnectorRunner {
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
-        let stepped = catch_unwind(AssertUnwindSafe(|| self.try_step(now)));
-        let stepped = stepped.unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "its thread has panicked")));
-        stepped.unwrap_or_else(|error| {
+        catch_panic(|| self.try_step(now)).unwrap_or_else(|error| {
             self.fail(error);
             Next::Stopped
         })
@@ -201,7 +228,12 @@ impl ConnectorRunner {
         if let Some(Err(error)) = cx.consumer.as_mut().map(|consumer| consumer.serve())
             && error.class == ErrorClass::Fatal
         {
-            return Err(error.into());
+            let error = Error::from(error);
+            if !self.plan.pauses_on_failure() {
+                return Err(error);
+            }
+            (self.slots.values_mut()).for_each(|slot| slot.worker.pause(cx, &error, now.elapsed));
+            cx.consumer = None;
         }
         let (mut wake_at, mut errors) = (self.assignment_check_at, Vec::new());
         if let Some(watermarks) = &mut self.watermarks
@@ -210,12 +242,7 @@ impl ConnectorRunner {
             wake_at = now.elapsed;
         }
         self.slots.retain(|_, slot| {
-            let args = StepArgs {
-                now,
-                task: slot.task,
-                is_stopping: slot.stop_deadline.is_some(),
-            };
-            match slot.worker.step(cx, args) {
+            match slot.step(cx, now, self.plan.pauses_on_failure()) {
                 Err(error) => errors.push(error),
                 Ok(Next::Stopped) => {}
                 Ok(_) if slot.stop_deadline.is_some_and(|at| now.elapsed >= at) => {
@@ -261,7 +288,9 @@ impl ConnectorRunner {
         if now.elapsed >= self.refresh_at {
             match self.look_up_counts() {
                 Ok(Some(counts)) => (self.counts, self.refresh_at) = (Some(counts), now.elapsed + REFRESH_INTERVAL),
-                Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),
+                Err(error) if error.class == ErrorClass::Fatal && !self.plan.pauses_on_failure() => {
+                    return Err(error.into());
+                }
                 missing => {
                     self.refresh_at = now.elapsed + 5 * ASSIGNMENT_CHECK_INTERVAL;
                     let cause = missing

@@ -96,15 +96,20 @@ impl ConnectorSetup {
                 splits: Vec::new(),
             });
         }
-        for (topic, SinkOptions { adapter, name }) in declared.sinks {
-            let endpoint = endpoint("sink", topic, name, adapter.describe())?;
-            if adapter.keeps_last_value() && topology.is_rekeyed_output(&endpoint.topic) {
+        for (topic, options) in declared.sinks {
+            let endpoint = endpoint("sink", topic, options.name.clone(), options.adapter.describe())?;
+            if options.max_connections == 0 {
+                let message = format!("the sink {} may open no connection", endpoint.name);
+                return Err(invalid(message, "set max_connections to at least 1"));
+            }
+            if options.adapter.keeps_last_value() && topology.is_rekeyed_output(&endpoint.topic) {
                 tracing::warn!(sink = endpoint.name, topic = endpoint.topic, "{REKEYED_WARNING}");
             }
             let group = format!("{id}-sink-{}", endpoint.name);
             sinks.push(SinkPlan {
                 endpoint,
-                adapter,
+                pauses_on_failure: options.pauses_on_failure.unwrap_or(topology.event_time().is_exact()),
+                options,
                 group,
             });
         }
@@ -171,7 +176,7 @@ impl ConnectorSetup {
         if let Some(endpoint) = self.next_unchecked_endpoint().filter(|_| self.call.is_none()) {
             let source = self.sources.get(self.checked_count).map(|s| s.options.adapter.clone());
             let sink = self.checked_count.checked_sub(self.sources.len());
-            let sink = sink.and_then(|n| self.sinks.get(n)).map(|s| s.adapter.clone());
+            let sink = sink.and_then(|n| self.sinks.get(n)).map(|s| s.options.adapter.clone());
             let waker: Arc<dyn Waker> = Arc::new(ThreadWaker::default());
             self.call = Some(AdapterTask::spawn(&endpoint.executor, &waker, |port| async move {
                 if let Some(sink) = sink {

@@ -7,25 +7,28 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    adapter::{self, AdapterTask, FromWriter},
+    adapter::AdapterTask,
     rejection::Rejection,
-    retry::{Retry, adapter_failure, report},
+    retry::{Retry, adapter_error, adapter_failure, report},
     runner::{Context, StepArgs, Worker},
-    sink_offset::{SinkOffset, topic_id},
+    sink_flow::{BATCH_RECORDS, FlowControl},
+    sink_offset::{SinkOffset, is_of_another_target, topic_id},
+    writers::{self, FromWriter, MAY_LACK_RECORDS, WriterPool},
 };
 use crate::{
     clock::Now,
     cluster::{
-        ErrorClass, Fetched, GroupIdentity, GroupRequest, GroupResponse, Headers, Isolation, RequestId, StartOffset,
-        TopicPartition,
+        ErrorClass, Fetched, GroupIdentity, GroupRequest, GroupResponse, Headers, Isolation, OffsetToCommit, RequestId,
+        StartOffset, TopicPartition,
     },
     connect::{
-        SinkPartition, SinkRecord,
+        ConnectErrorKind, SinkPartition, SinkRecord,
         status::{Role, StatusEntry, StatusKey},
     },
     dsl::engine::{RawRecord, mutants::is_injected},
-    error::{ErrorKind, Result},
+    error::{Error, ErrorKind, Result},
     failpoint::fail_point,
+    log_throttle,
     runtime::{
         Next, REQUEST_TIMEOUT,
         io::retry::{AttemptResult, Failure, retry_if_missing},
@@ -33,7 +36,8 @@ use crate::{
     },
 };
 
-const BATCH_RECORDS: usize = 1_000;
+/// A full target is ordinary backpressure. It is reported only after this many attempts without progress.
+const UNREPORTED_FULL_ATTEMPTS: u32 = 4;
 const BATCH_BYTES: usize = 4 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// An unchanged offset is committed again this often, because it can expire or be overwritten by a previous owner.
@@ -53,8 +57,8 @@ enum Stage {
 struct Pipeline {
     writer: Writer,
     is_writing: bool,
-    /// The unwritten parts of a rejected batch, as a stack. The batch is halved repeatedly to find the rejected record.
-    bisected_batches: Vec<Vec<SinkRecord>>,
+    /// The unwritten parts of a batch, as a stack. A rejected batch is halved repeatedly to find the rejected record.
+    unwritten: Vec<Vec<SinkRecord>>,
     rejection: Option<Rejection>,
     /// The next batch, with its size in bytes.
     next: (Vec<SinkRecord>, usize),
@@ -63,6 +67,8 @@ struct Pipeline {
 
 pub(super) struct SinkWorker {
     plan: Arc<SinkPlan>,
+    pool: Arc<WriterPool>,
+    flow: FlowControl,
     partition: TopicPartition,
     status: StatusEntry,
     stage: Stage,
@@ -75,12 +81,14 @@ pub(super) struct SinkWorker {
 }
 
 impl SinkWorker {
-    pub(super) fn new(cx: &Context, plan: &Arc<SinkPlan>, partition: i32, now: Now) -> Self {
-        let endpoint = &plan.endpoint;
+    pub(super) fn new(cx: &Context, pool: &Arc<WriterPool>, partition: i32, now: Now) -> Self {
+        let endpoint = &pool.plan.endpoint;
         let key = StatusKey::new(Role::Sink, &endpoint.name, partition);
         let statuses = &cx.blueprint.metrics.registry.connectors;
         Self {
-            plan: plan.clone(),
+            plan: pool.plan.clone(),
+            pool: pool.clone(),
+            flow: FlowControl::new(),
             partition: TopicPartition::new(endpoint.topic.as_str(), partition),
             status: statuses.register(key, &endpoint.description, now.elapsed),
             stage: Stage::Backoff,
@@ -106,7 +114,7 @@ impl SinkWorker {
             }
             Stage::Fetching(request) => {
                 if let Some(GroupResponse::FetchOffsets(offsets)) = cx.response(request).transpose()? {
-                    self.open(cx, offsets.first().map(SinkOffset::from_committed))?;
+                    self.open(cx, offsets.first())?;
                 }
             }
             Stage::Opening(writer, _) => {
@@ -128,13 +136,30 @@ impl SinkWorker {
         Ok(bounds.map_err(retry_if_missing)?.pop().unwrap_or_default())
     }
 
-    fn open(&mut self, cx: &mut Context, committed: Option<SinkOffset>) -> AttemptResult {
+    fn open(&mut self, cx: &mut Context, committed: Option<&OffsetToCommit>) -> AttemptResult {
         let (endpoint, (first, end)) = (&self.plan.endpoint, self.fetch_bounds(cx)?);
         let mut ids = cx
             .admin
             .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_TIMEOUT)?;
         let topic_id = topic_id(ids.pop().flatten(), &endpoint.topic);
-        let known = self.offset.take().into_iter().chain(committed);
+        if !self.offset.as_ref().is_some_and(|offset| offset.belongs_to(&topic_id)) {
+            self.flow.durable.clear();
+        }
+        let (sink, description) = (&endpoint.name, &endpoint.description);
+        if committed.is_some_and(|offset| offset.offset > 0 && is_of_another_target(offset, description))
+            && log_throttle::left_out(&format!("{} {description}", self.plan.group)).is_some()
+        {
+            tracing::warn!(
+                sink,
+                description,
+                "the target of a sink has changed, {MAY_LACK_RECORDS}"
+            );
+        }
+        let known = self
+            .offset
+            .take()
+            .into_iter()
+            .chain(committed.map(SinkOffset::from_committed));
         self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
         let lag = end - self.offset.as_ref().map_or(first, |offset| offset.next);
         self.status.update(|status| status.lag = u64::try_from(lag).ok());
@@ -150,7 +175,7 @@ impl SinkWorker {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
         let has_published = self.offset.as_ref().is_some_and(|offset| offset.written > first);
-        let body = |port| adapter::write(port, self.plan.adapter.clone(), (partition, has_published));
+        let body = |port| writers::write(port, self.pool.clone(), (partition, has_published));
         self.stage = Stage::Opening(AdapterTask::spawn(&endpoint.executor, &cx.waker, body), topic_id);
         Ok(())
     }
@@ -159,6 +184,10 @@ impl SinkWorker {
         let Stage::Opening(writer, topic_id) = std::mem::replace(&mut self.stage, Stage::Backoff) else {
             return Ok(());
         };
+        if stored.is_some() {
+            // The target may have lost what follows its offset.
+            self.flow.durable.clear();
+        }
         let log = self.fetch_bounds(cx)?;
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
@@ -166,7 +195,7 @@ impl SinkWorker {
         self.stage = Stage::Publishing(Box::new(Pipeline {
             writer,
             is_writing: false,
-            bisected_batches: Vec::new(),
+            unwritten: Vec::new(),
             rejection: None,
             next: Default::default(),
             position: offset.next,
@@ -175,32 +204,61 @@ impl SinkWorker {
         Ok(())
     }
 
+    /// Handles the outcome of the write in flight, if it has one.
+    fn receive(&mut self, cx: &Context, args: StepArgs) -> AttemptResult {
+        let (Stage::Publishing(pipeline), Some(offset)) = (&mut self.stage, &mut self.offset) else {
+            return Ok(());
+        };
+        let now = args.now.elapsed;
+        let reply = (pipeline.writer.poll()).map_err(|error| adapter_failure(error, ErrorKind::Production))?;
+        let (written, failure) = match reply {
+            Some(FromWriter::Written(records)) => {
+                fail_point("sink-written");
+                self.flow
+                    .on_written(records.last().map_or(offset.next, |last| last.offset + 1), offset);
+                (records.len(), None)
+            }
+            Some(FromWriter::Failed(mut records, durable, error)) => {
+                let sent = records.len();
+                self.flow.on_failed(&mut records, durable, offset);
+                (sent - records.len(), Some((records, error)))
+            }
+            Some(FromWriter::Opened(_)) | None => return Ok(()),
+        };
+        pipeline.is_writing = false;
+        if written > 0 {
+            self.retry.failures = 0;
+            self.status.advance(now, |status| status.records += written as u64);
+        }
+        let Some((mut records, error)) = failure else {
+            return Ok(());
+        };
+        if error.kind() != ConnectErrorKind::Rejected {
+            self.flow.batch_limit = 1;
+            if !error.is_full {
+                return Err(adapter_failure(error, ErrorKind::Production));
+            }
+            pipeline.unwritten.extend((!records.is_empty()).then_some(records));
+            match self.retry.failures {
+                ..UNREPORTED_FULL_ATTEMPTS => self.retry.back_off(now),
+                _ => (self.retry).record_failure(&self.status, &adapter_error(error, ErrorKind::Production), now),
+            }
+        } else if records.len() > 1 {
+            let second = records.split_off(records.len() / 2);
+            pipeline.unwritten.extend([second, records]);
+        } else {
+            let handle = |record| Rejection::handle(cx, args, &self.plan, &self.partition, record, error);
+            pipeline.rejection = records.pop().map(handle);
+        }
+        Ok(())
+    }
+
     fn publish(&mut self, cx: &mut Context, args: StepArgs) -> AttemptResult<bool> {
+        self.receive(cx, args)?;
         let (Stage::Publishing(pipeline), Some(offset)) = (&mut self.stage, &mut self.offset) else {
             return Ok(false);
         };
         let now = args.now.elapsed;
-        match (pipeline.writer.poll()).map_err(|error| adapter_failure(error, ErrorKind::Production))? {
-            Some(FromWriter::Written(records)) => {
-                fail_point("sink-written");
-                let end = records.last().map_or(offset.next, |last| last.offset + 1);
-                (offset.written, offset.next, pipeline.is_writing, self.retry.failures) = (end, end, false, 0);
-                self.status
-                    .advance(now, |status| status.records += records.len() as u64);
-            }
-            Some(FromWriter::Rejected(mut records, error)) => {
-                pipeline.is_writing = false;
-                if records.len() > 1 {
-                    let second = records.split_off(records.len() / 2);
-                    pipeline.bisected_batches.extend([second, records]);
-                } else {
-                    let handle =
-                        |record| Rejection::handle(cx, args, &self.plan.endpoint, &self.partition, record, error);
-                    pipeline.rejection = records.pop().map(handle);
-                }
-            }
-            Some(FromWriter::Opened(_)) | None => {}
-        }
         if let Some(rejection) = &mut pipeline.rejection {
             offset.next = rejection.poll(cx)? + 1;
             pipeline.rejection = None;
@@ -210,8 +268,8 @@ impl SinkWorker {
             return Ok(false);
         }
         let end = pipeline.fetch(cx, &self.partition)?;
-        if !pipeline.is_writing {
-            let records = (pipeline.bisected_batches.pop()).unwrap_or_else(|| std::mem::take(&mut pipeline.next).0);
+        if !pipeline.is_writing && now >= self.retry.next_attempt_at {
+            let records = pipeline.take_batch(&self.flow);
             pipeline.is_writing = !records.is_empty();
             if !pipeline.is_writing || is_injected("SinkOffsetBeforeWrite") {
                 offset.next = pipeline.position;
@@ -236,10 +294,12 @@ impl SinkWorker {
     fn commit(&mut self, cx: &mut Context, args: StepArgs) -> Result<Option<Duration>> {
         let now = args.now.elapsed;
         let has_failed = match cx.response(&mut self.commit) {
-            Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
             Some(Err(error)) => {
-                report(&self.status, &error.into());
                 self.committed = None;
+                if error.class == ErrorClass::Fatal {
+                    return Err(error.into());
+                }
+                report(&self.status, &error.into());
                 true
             }
             Some(Ok(_)) => {
@@ -263,7 +323,7 @@ impl SinkWorker {
             (self.committed, self.commit_sent_at) = (Some(offset.next), now);
             self.commit = Some(cx.group.send(GroupRequest::CommitOffsets {
                 identity: GroupIdentity::non_member(&self.plan.group),
-                offsets: vec![offset.to_commit(&self.partition)],
+                offsets: vec![offset.to_commit(&self.partition, &self.plan.endpoint.description)],
             }));
         }
         Ok(match self.commit {
@@ -274,6 +334,19 @@ impl SinkWorker {
 }
 
 impl Pipeline {
+    /// Returns the records of the next write. It is empty only if everything before `position` is published.
+    fn take_batch(&mut self, flow: &FlowControl) -> Vec<SinkRecord> {
+        let mut records = self.unwritten.pop().unwrap_or_else(|| {
+            let mut fetched = std::mem::take(&mut self.next).0;
+            fetched.retain(|record| !flow.durable.contains(&record.offset));
+            fetched
+        });
+        if records.len() > flow.batch_limit {
+            self.unwritten.push(records.split_off(flow.batch_limit));
+        }
+        records
+    }
+
     /// Fills the next batch. Returns the end of the partition, if it is known.
     fn fetch(&mut self, cx: &mut Context, partition: &TopicPartition) -> AttemptResult<Option<i64>> {
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
@@ -329,12 +402,21 @@ impl Worker for SinkWorker {
             Err(Failure::Fatal(error)) => return Err(error.at(self.partition.topic.clone(), self.partition.partition)),
         };
         let commit_at = self.commit(cx, args)?;
+        let retry_at = Some(self.retry.next_attempt_at).filter(|at| *at > args.now.elapsed);
         let is_busy = matches!(&self.stage, Stage::Publishing(p) if p.is_writing || p.rejection.is_some());
         Ok(match commit_at {
             _ if has_more_work => Next::Again,
             None if args.is_stopping && !is_busy => Next::Stopped,
-            _ => Next::WaitUntil(commit_at.unwrap_or(Duration::MAX)),
+            _ => Next::WaitUntil(commit_at.into_iter().chain(retry_at).min().unwrap_or(Duration::MAX)),
         })
+    }
+
+    fn pause(&mut self, cx: &mut Context, error: &Error, now: Duration) {
+        self.release(cx);
+        // Retry only the failed record, so that the attempts repeat no other.
+        self.flow.batch_limit = 1;
+        let error = Error::new(error.kind(), format!("paused until this is corrected: {error}"));
+        self.retry.record_failure(&self.status, &error, now);
     }
 
     fn release(&mut self, cx: &mut Context) {

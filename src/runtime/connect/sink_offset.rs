@@ -1,5 +1,6 @@
 //! The offset that a sink commits to its consumer group for one partition, and the choice of where the sink resumes.
 
+use super::ids::digest;
 use crate::{
     cluster::{OffsetToCommit, TopicId, TopicPartition},
     error::{Error, ErrorKind, Result},
@@ -22,6 +23,19 @@ pub(super) fn topic_id(id: Option<TopicId>, topic: &str) -> String {
     id.map_or_else(|| topic.to_owned(), |id| format!("{:032x}", id.bits()))
 }
 
+fn target_id(description: &str) -> String {
+    format!("{:032x}", digest(description.as_bytes()))
+}
+
+/// Returns whether an offset was committed for a target with another description. Older versions stored none.
+pub(super) fn is_of_another_target(committed: &OffsetToCommit, description: &str) -> bool {
+    let stored = committed
+        .metadata
+        .strip_prefix(PREFIX)
+        .and_then(|fields| fields.split(':').nth(2));
+    stored.is_some_and(|id| id != target_id(description))
+}
+
 impl SinkOffset {
     pub(super) fn from_committed(committed: &OffsetToCommit) -> Self {
         let fields = committed
@@ -31,13 +45,17 @@ impl SinkOffset {
         let (topic_id, written) = fields.unwrap_or_default();
         Self {
             topic_id: topic_id.to_owned(),
-            written: written.parse().unwrap_or(0),
+            written: written
+                .split(':')
+                .next()
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0),
             next: committed.offset,
         }
     }
 
-    pub(super) fn to_commit(&self, partition: &TopicPartition) -> OffsetToCommit {
-        let metadata = format!("{PREFIX}{}:{}", self.topic_id, self.written);
+    pub(super) fn to_commit(&self, partition: &TopicPartition, description: &str) -> OffsetToCommit {
+        let metadata = format!("{PREFIX}{}:{}:{}", self.topic_id, self.written, target_id(description));
         OffsetToCommit::new(partition.clone(), self.next, metadata)
     }
 

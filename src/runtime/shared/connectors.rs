@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use crate::{
-    connect::{Sink, SourceOptions},
+    connect::{SinkOptions, SourceOptions},
     dsl::engine::{Topology, calls::Spawn, mutants::is_injected},
     task::Task,
 };
@@ -78,7 +78,8 @@ impl SourcePlan {
 
 pub(crate) struct SinkPlan {
     pub(crate) endpoint: Endpoint,
-    pub(in crate::runtime) adapter: Arc<dyn Sink>,
+    pub(in crate::runtime) options: SinkOptions,
+    pub(in crate::runtime) pauses_on_failure: bool,
     /// The consumer group that stores the sink's offsets.
     pub(crate) group: String,
 }
