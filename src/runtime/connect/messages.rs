@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::outbox::Original;
 use crate::{
     cluster::{self, Admin, ErrorClass},
     connect::{Message, SourceOptions},
@@ -58,7 +59,7 @@ pub(super) fn convert(
     limits: TimeLimits,
     (message, lacks_id): (Message, bool),
     now_ms: i64,
-) -> (SourceRecord, Option<String>) {
+) -> (SourceRecord, Original, Option<String>) {
     let checked = match &message.error {
         Some(error) => Err(error.clone()),
         None if lacks_id && !options.at_least_once => {
@@ -69,7 +70,11 @@ pub(super) fn convert(
     };
     let (key, timestamp, problem) = match checked {
         Ok((key, time)) => (key, time, None),
-        Err(problem) => (message.key, now_ms, Some(with_id(problem, message.id.as_deref()))),
+        Err(problem) => (
+            message.key.clone(),
+            now_ms,
+            Some(with_id(problem, message.id.as_deref())),
+        ),
     };
     let record = SourceRecord {
         partition: 0,
@@ -78,7 +83,12 @@ pub(super) fn convert(
         timestamp,
         headers: message.headers,
     };
-    (record, problem)
+    let original = Original {
+        id: message.id,
+        key: message.key,
+        timestamp: message.timestamp,
+    };
+    (record, original, problem)
 }
 
 /// Appends the message ID, so that users can find the message in its system. The ID is untrusted, so it is truncated

@@ -51,7 +51,26 @@ impl Route {
     }
 }
 
+/// The parts of a message that its record lacks or replaces. A dead letter has them as headers.
+#[derive(Default)]
+pub(super) struct Original {
+    pub(super) id: Option<Vec<u8>>,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) timestamp: Option<i64>,
+}
+
+impl Original {
+    fn add_to(self, letter: &mut SourceRecord) {
+        let key = self.key.filter(|key| letter.key.as_ref() != Some(key));
+        let timestamp = self.timestamp.map(|time| time.to_string().into_bytes());
+        let parts = [("id", self.id), ("key", key), ("timestamp", timestamp)];
+        let present = parts.into_iter().filter(|(_, value)| value.is_some());
+        (letter.headers).extend(present.map(|(name, value)| (format!("millstream.message.{name}"), value)));
+    }
+}
+
 struct Item {
+    original: Original,
     target: Target,
     record: SourceRecord,
     /// Why the record cannot be sent in its current form.
@@ -78,6 +97,7 @@ impl Item {
                         "a message goes to the dead-letter topic"
                     );
                 }
+                std::mem::take(&mut self.original).add_to(record);
                 let origin = route.origin.iter().map(|(name, value)| (*name, value));
                 let all = origin.chain([("message", problem), ("topic", &route.topic)]);
                 (record.headers).extend(all.map(|(name, value)| header(format!("{ERROR_PREFIX}{name}"), value)));
@@ -138,8 +158,9 @@ impl Outbox {
         }
     }
 
-    pub(super) fn push(&mut self, target: Target, record: SourceRecord, problem: Option<String>) {
+    pub(super) fn push(&mut self, target: Target, record: SourceRecord, original: Original, problem: Option<String>) {
         self.items.push(Item {
+            original,
             target,
             record,
             problem,

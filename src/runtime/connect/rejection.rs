@@ -1,7 +1,7 @@
 //! Handles a record that a sink's external system rejects: calls the production handler and writes a dead letter.
 
 use super::{
-    outbox::{Outbox, Route, Target},
+    outbox::{Original, Outbox, Route, Target},
     runner::{Context, StepArgs},
 };
 use crate::{
@@ -84,7 +84,11 @@ impl Rejection {
                     timestamp: record.timestamp,
                     headers: record.headers,
                 };
-                outbox.push(Target::Topic, record, Some(error.to_string()));
+                let original = Original {
+                    timestamp: Some(record.timestamp),
+                    ..Original::default()
+                };
+                outbox.push(Target::Topic, record, original, Some(error.to_string()));
                 outbox
             });
         Self {

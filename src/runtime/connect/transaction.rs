@@ -8,7 +8,7 @@ use rustc_hash::FxHashSet;
 use super::{
     ids::{BatchIds, ExpiredBatchCounts, StoredIds, digest},
     messages::{TimeLimits, convert},
-    outbox::{Outbox, Route, Target},
+    outbox::{Original, Outbox, Route, Target},
     position::Position,
 };
 use crate::{
@@ -102,10 +102,11 @@ impl Transaction {
                     continue;
                 }
             }
-            let (record, problem) = convert(options, split.limits, (message, redelivers && id.is_none()), now_ms);
+            let (record, original, problem) =
+                convert(options, split.limits, (message, redelivers && id.is_none()), now_ms);
             // A timestamp in the future must not advance the watermark, because later messages can still be older.
             latest = latest.max(Some(record.timestamp).filter(|time| problem.is_none() && *time <= now_ms));
-            outbox.push(Target::Topic, record, problem);
+            outbox.push(Target::Topic, record, original, problem);
         }
         let ids = (redelivers && messages > 0).then_some(BatchIds {
             sequence,
@@ -117,7 +118,7 @@ impl Transaction {
         let deleted = stored.ids.batches(expired).map(|batch| (batch, None));
         for (batch, value) in deleted.chain(ids.iter().map(|ids| (ids, Some(ids.encode())))) {
             let record = SourceRecord::new(0, batch.key(&split.key), value, now_ms);
-            outbox.push(Target::Positions, record, None);
+            outbox.push(Target::Positions, record, Original::default(), None);
         }
         // The watermark stays 1 ms below `latest`, because the next message may have the same timestamp.
         let watermark_ms = latest.map(|time| before(time - 1, options.max_disorder));
