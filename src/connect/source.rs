@@ -83,6 +83,9 @@ pub struct Batch {
     /// Whether the reader has now returned every message that the system had when this read began. While no messages
     /// arrive, event time advances only if this is true.
     pub caught_up: bool,
+    /// An earlier time for which the same is known, in milliseconds since the epoch. It lets `until_caught_up` return while
+    /// steady input keeps `caught_up` false. It does not advance event time.
+    pub caught_up_to_ms: Option<i64>,
     /// The number of messages that are still waiting, if the system reports it.
     pub backlog: Option<u64>,
     /// The most times that any of the messages was delivered before, if the system deletes messages at a delivery limit.

@@ -3,7 +3,7 @@
 //! *Credit* is AMQP's flow control: the number of messages that the broker may still send on the link.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use fe2o3_amqp::link::delivery::DeliveryInfo;
 use fe2o3_amqp::link::{CreditMode, LinkStateError, ReceiverAttachError, RecvError};
@@ -35,6 +35,35 @@ pub(super) struct Reader {
     /// The mean size of the values of the last batch.
     value_bytes: Option<usize>,
     idle_since: Option<Instant>,
+    recent: Option<RecentBatches>,
+}
+
+/// Under steady input the broker is never silent. But once it has sent only messages from after some time, for as long as
+/// [`IDLE_THRESHOLD`], none from before that time is left. A single message could have overtaken others by its priority.
+struct RecentBatches {
+    since: Instant,
+    count: usize,
+    /// The lowest timestamp, or `None` if any is missing or implausible.
+    oldest_ms: Option<i64>,
+}
+
+impl RecentBatches {
+    /// Adds a batch with messages. Returns the time up to which the reader has caught up, whenever that becomes known.
+    fn add(slot: &mut Option<Self>, batch: &Batch) -> Option<i64> {
+        const MAX_CLOCK_SKEW_MS: i64 = 1_000;
+        let now_ms = UNIX_EPOCH.elapsed().ok()?.as_millis() as i64;
+        let recent = slot.get_or_insert_with(|| Self {
+            since: Instant::now(),
+            count: 0,
+            oldest_ms: Some(now_ms),
+        });
+        let time = |message: &Message| message.timestamp.filter(|time| *time <= now_ms + MAX_CLOCK_SKEW_MS);
+        recent.oldest_ms = batch.messages.iter().map(time).fold(recent.oldest_ms, Ord::min);
+        recent.count += 1;
+        // The broker may withhold messages until earlier ones are acknowledged, which they are two batches later.
+        slot.take_if(|recent| recent.count > 2 && recent.since.elapsed() >= IDLE_THRESHOLD)?
+            .oldest_ms
+    }
 }
 
 struct Link {
@@ -63,6 +92,7 @@ impl Reader {
             unacknowledged: VecDeque::new(),
             value_bytes: None,
             idle_since: None,
+            recent: None,
         })
     }
 }
@@ -146,6 +176,7 @@ impl SourceReader for Reader {
         let bytes: usize = batch.messages.iter().flat_map(|m| &m.value).map(Vec::len).sum();
         self.value_bytes = Some(bytes / deliveries.len());
         self.idle_since = None;
+        batch.caught_up_to_ms = RecentBatches::add(&mut self.recent, &batch);
         self.unacknowledged.push_back(deliveries);
         link.grant(queue, limit, self.value_bytes).await?;
         Ok(batch)

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::mem::take;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::try_join_all;
 use millstream::connect::{Batch, ConnectError, Limit, Message, SourceReader};
@@ -28,6 +28,8 @@ const MAX_COLLECT_TIME: Duration = Duration::from_millis(200);
 /// blocks itself.
 const FIFO_POLLS: usize = 4;
 const FIFO_BATCH: usize = 2 * FIFO_POLLS * MESSAGES_PER_REQUEST;
+/// The longest delay that a publisher can give a message.
+const MAX_DELAY_SECONDS: u64 = 900;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The error codes that mean that the visibility timeout has passed, so there is nothing left to extend or release.
 const EXPIRED_RECEIPT_CODES: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
@@ -125,6 +127,7 @@ impl Reader {
     /// Sets the batch's backlog from the queue's attributes. An empty poll does not prove that the queue is empty. SQS
     /// hides the messages that a crashed reader received, and all later messages of their FIFO groups.
     async fn count_backlog(&mut self, batch: &mut Batch) -> Result<(), ConnectError> {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let attributes = self.client.attributes().await?;
         self.next_backlog_check = Instant::now() + COUNT_INTERVAL;
         let counts = ["", "NotVisible", "Delayed"].map(|kind| format!("ApproximateNumberOfMessages{kind}"));
@@ -135,6 +138,12 @@ impl Reader {
         // The approximate counts lag behind a burst of messages. A concurrency above 1 reveals such a burst, because it
         // means that recent responses were full.
         batch.caught_up = backlog == 0 && self.concurrency == 1;
+        // Under steady input some messages are always delayed, but those were sent within the delay.
+        if self.concurrency == 1 && self.buffered.is_empty() && Some(backlog) <= attributes.number(&counts[2]) {
+            let delay = attributes.number("DelaySeconds").filter(|seconds| *seconds > 0);
+            let delay = Duration::from_secs(delay.unwrap_or(MAX_DELAY_SECONDS));
+            batch.caught_up_to_ms = Some(now.saturating_sub(delay).as_millis() as i64);
+        }
         Ok(())
     }
 }

@@ -246,7 +246,7 @@ impl SourceWorker {
             if !has_moved && now.elapsed < self.idle_commit_at {
                 self.status.advance(now.elapsed, |status| {
                     status.lag = batch.backlog;
-                    status.caught_up_ms = batch.caught_up.then_some(read.began.wall_ms).or(status.caught_up_ms);
+                    status.caught_up_ms = read.caught_up_ms().or(status.caught_up_ms);
                 });
                 return Ok(());
             }

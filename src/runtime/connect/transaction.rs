@@ -41,6 +41,16 @@ pub(super) struct UncommittedBatch {
     pub(super) reader: u64,
 }
 
+impl UncommittedBatch {
+    /// Returns the time at which the system had no message that is still unread, if the reader knows one.
+    pub(super) fn caught_up_ms(&self) -> Option<i64> {
+        match self.batch.caught_up {
+            true => Some(self.began.wall_ms),
+            false => self.batch.caught_up_to_ms.min(Some(self.began.wall_ms)),
+        }
+    }
+}
+
 /// The settings that all batches of a split share.
 pub(super) struct Split {
     pub(super) plan: std::sync::Arc<SourcePlan>,
@@ -61,7 +71,7 @@ pub(super) struct Transaction {
     pub(super) messages: u64,
     pub(super) redeliveries: u32,
     backlog: Option<u64>,
-    /// Whether the read returned all available messages. If not, `position.caught_up_ms` is carried over from an
+    /// Whether the read has caught up to some time. If not, `position.caught_up_ms` is carried over from an
     /// earlier commit, and may come from another instance's clock.
     caught_up: bool,
     is_sent: bool,
@@ -74,6 +84,7 @@ impl Transaction {
         read: UncommittedBatch,
         now_ms: i64,
     ) -> AttemptResult<Self> {
+        let caught_up_ms = read.caught_up_ms();
         let (options, UncommittedBatch { batch, began, reader }) = (&split.plan.options, read);
         let (sequence, messages) = (stored.position.sequence + 1, batch.messages.len() as u64);
         let redelivers = options.adapter.recovery() != Recovery::Position;
@@ -125,7 +136,7 @@ impl Transaction {
         let position = Position {
             sequence,
             watermark_ms: watermark_ms.filter(|time| *time >= 0).max(stored.position.watermark_ms),
-            caught_up_ms: (batch.caught_up.then_some(began.wall_ms)).or(stored.position.caught_up_ms),
+            caught_up_ms: caught_up_ms.or(stored.position.caught_up_ms),
             resume: batch.position.or_else(|| stored.position.resume.clone()),
         };
         Ok(Self {
@@ -136,7 +147,7 @@ impl Transaction {
             messages,
             redeliveries: batch.redeliveries,
             backlog: batch.backlog,
-            caught_up: batch.caught_up,
+            caught_up: caught_up_ms.is_some(),
             is_sent: false,
         })
     }
