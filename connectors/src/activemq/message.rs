@@ -11,15 +11,35 @@ pub(super) type AmqpMessage = messaging::Message<Body<Value>>;
 /// text. The property is Base64, because the broker's conversion to JMS turns a binary property into escaped text.
 const KEY_NAME: &str = "millstream_key";
 
-pub(super) fn from_amqp(amqp: AmqpMessage) -> Message {
-    let mut message = Message::default();
-    let properties = amqp.properties.unwrap_or_default();
-    message.id = properties.message_id.map(|id| match id {
+/// Whether a property belongs to JMS, Artemis, or the scheduler and redelivery of ActiveMQ Classic.
+pub(super) fn is_control_header(name: &str) -> bool {
+    ["JMS", "_AMQ", "__AMQ", "AMQ_"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+        || matches!(name, "scheduledJobId" | "redeliveryDelay" | "originalExpiration")
+}
+
+fn id_bytes(id: MessageId) -> Vec<u8> {
+    match id {
         MessageId::Ulong(number) => number.to_string().into_bytes(),
         MessageId::Uuid(uuid) => uuid_text(uuid.into_inner()),
         MessageId::Binary(bytes) => bytes.into_vec(),
         MessageId::String(text) => text.into_bytes(),
-    });
+    }
+}
+
+/// A part without a conversion makes the message invalid, and keeps its AMQP encoding for the dead letter.
+pub(super) fn from_amqp(amqp: AmqpMessage) -> Result<Message, serde_amqp::Error> {
+    let mut message = Message::default();
+    let properties = amqp.properties.unwrap_or_default();
+    message.id = properties.message_id.map(id_bytes);
+    for (name, value) in [
+        ("correlation_id", properties.correlation_id.map(id_bytes)),
+        ("reply_to", properties.reply_to.map(String::into_bytes)),
+        ("type", properties.subject.map(String::into_bytes)),
+    ] {
+        message.headers.extend(value.map(|value| (name.into(), Some(value))));
+    }
     message.key = properties.group_id.map(String::into_bytes);
     // JMS sends zero if timestamps are disabled.
     message.timestamp = properties
@@ -32,12 +52,18 @@ pub(super) fn from_amqp(amqp: AmqpMessage) -> Message {
         .flat_map(|all| all.0.into_inner())
     {
         match property(value) {
-            Ok(Some(key)) if name == KEY_NAME => match BASE64_STANDARD.decode(key) {
+            Ok(Some(key)) if name == KEY_NAME => match BASE64_STANDARD.decode(&key) {
                 Ok(key) => message.key = Some(key),
-                Err(_) => message.error = Some(format!("its property {KEY_NAME} is not Base64")),
+                Err(_) => {
+                    message.error = Some(format!("its property {KEY_NAME} is not Base64"));
+                    message.headers.push((name, Some(key)));
+                }
             },
             Ok(value) => message.headers.push((name, value)),
-            Err(()) => message.error = Some("it has a property of a decimal or described type".into()),
+            Err(value) => {
+                message.error = Some("it has a property of a decimal or described type".into());
+                message.headers.push((name, Some(serde_amqp::to_vec(&value)?)));
+            }
         }
     }
     message.value = match amqp.body {
@@ -51,15 +77,15 @@ pub(super) fn from_amqp(amqp: AmqpMessage) -> Message {
         Body::Value(AmqpValue(Value::String(text))) => Some(text.into_bytes()),
         Body::Value(AmqpValue(Value::Binary(bytes))) => Some(bytes.into_vec()),
         Body::Value(AmqpValue(Value::Null)) | Body::Empty => None,
-        Body::Value(_) | Body::Sequence(_) => {
+        body @ (Body::Value(_) | Body::Sequence(_)) => {
             message.error = Some("its body is neither text nor bytes".into());
-            None
+            Some(serde_amqp::to_vec(&body)?)
         }
     };
-    message
+    Ok(message)
 }
 
-fn property(value: SimpleValue) -> Result<Option<Vec<u8>>, ()> {
+fn property(value: SimpleValue) -> Result<Option<Vec<u8>>, SimpleValue> {
     let text = match value {
         SimpleValue::Null => return Ok(None),
         SimpleValue::Binary(bytes) => return Ok(Some(bytes.into_vec())),
@@ -83,7 +109,7 @@ fn property(value: SimpleValue) -> Result<Option<Vec<u8>>, ()> {
         | SimpleValue::Decimal64(_)
         | SimpleValue::Decimal128(_)
         | SimpleValue::Described(_) => {
-            return Err(());
+            return Err(value);
         }
     };
     Ok(Some(text.into_bytes()))

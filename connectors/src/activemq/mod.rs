@@ -92,6 +92,14 @@ impl Sink for ActiveMq {
         Source::describe(self)
     }
 
+    fn max_connections(&self) -> usize {
+        4
+    }
+
+    fn is_control_header(&self, name: &str) -> bool {
+        message::is_control_header(name)
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         Sink::open(self, &SinkPartition::default()).await.map(drop)
     }

@@ -1,4 +1,4 @@
-//! Sends a batch without waiting, then collects the broker's outcomes.
+//! Sends a batch without waiting, and collects the broker's outcomes.
 
 use fe2o3_amqp::Sender;
 use fe2o3_amqp::link::{DetachError, LinkStateError, SendError, SenderAttachError};
@@ -21,6 +21,8 @@ pub(super) struct Writer {
     queue: Queue,
     partition: SinkPartition,
     text: bool,
+    /// The offsets that the broker has accepted in the last write.
+    accepted: Vec<i64>,
 }
 
 impl Writer {
@@ -52,6 +54,7 @@ impl Writer {
             queue: queue.clone(),
             partition,
             text,
+            accepted: Vec::new(),
         })
     }
 
@@ -68,13 +71,15 @@ impl Writer {
     }
 
     async fn publish(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        self.accepted.clear();
         // Nothing is sent before all records are converted, so a rejection causes no duplicates.
         let messages: Result<Vec<_>, _> = records.iter().map(|record| self.convert(record)).collect();
         let messages = messages?;
+        let accept = |index: usize| self.accepted.push(records[index].offset);
         // If the connection closes, the client never completes the pending sends. So also wait for the close.
         tokio::select! {
             biased;
-            sent = send(&self.queue, &mut self.sender, messages) => sent,
+            sent = send(&self.queue, &mut self.sender, messages, accept) => sent,
             _ = self.channel.connection.on_close() => Err(closed_error(&self.queue)),
         }
     }
@@ -137,23 +142,39 @@ fn require_accepted(queue: &Queue, outcome: Outcome) -> Result<(), ConnectError>
             | ErrorCondition::LinkError(LinkError::MessageSizeExceeded) => {
                 rejected(queue, &format!("{:?}", error.condition))
             }
+            ErrorCondition::AmqpError(AmqpError::ResourceLimitExceeded) => {
+                ConnectError::full(format!("{queue} is full"))
+            }
             _ => queue.classify_broker_error(&error),
         }),
         _ => Err(queue.connection_error("the broker did not accept a message")),
     }
 }
 
-async fn send(queue: &Queue, sender: &mut Sender, messages: Vec<AmqpMessage>) -> Result<(), ConnectError> {
-    let mut outcomes = Vec::with_capacity(messages.len());
-    for message in messages {
-        let sent = sender.send_batchable(message).await;
-        outcomes.push(sent.map_err(|error| classify_send_error(queue, error))?);
-    }
-    for outcome in outcomes {
-        let outcome = outcome.await;
-        require_accepted(queue, outcome.map_err(|error| classify_send_error(queue, error))?)?;
-    }
-    Ok(())
+/// Passes the index of each accepted message to `accept`, also while later ones wait for the broker's flow control.
+async fn send(
+    queue: &Queue,
+    sender: &mut Sender,
+    messages: Vec<AmqpMessage>,
+    mut accept: impl FnMut(usize),
+) -> Result<(), ConnectError> {
+    let (pending, mut outcomes) = tokio::sync::mpsc::unbounded_channel();
+    let send_all = async move {
+        for (index, message) in messages.into_iter().enumerate() {
+            let sent = sender.send_batchable(message).await;
+            let _ = pending.send((index, sent.map_err(|error| classify_send_error(queue, error))?));
+        }
+        Ok::<_, ConnectError>(())
+    };
+    let collect = async {
+        let mut result = Ok(());
+        while let Some((index, outcome)) = outcomes.recv().await {
+            let outcome = outcome.await.map_err(|error| classify_send_error(queue, error))?;
+            result = result.and(require_accepted(queue, outcome).map(|()| accept(index)));
+        }
+        result
+    };
+    tokio::try_join!(send_all, collect).map(drop)
 }
 
 #[async_trait]
@@ -168,12 +189,22 @@ impl SinkWriter for Writer {
             && self.is_oversized(largest).await.unwrap_or(false)
         {
             self.queue.max_message_bytes = Some(size(largest) - 1);
-            *self = Self::open(&self.queue, self.partition.clone(), self.text).await?;
+            let reopened = Self::open(&self.queue, self.partition.clone(), self.text).await?;
+            (self.sender, self.channel) = (reopened.sender, reopened.channel);
             return Err(rejected(
                 &self.queue,
                 "it exceeds the broker's `wireFormat.maxFrameSize`",
             ));
         }
         Err(error)
+    }
+
+    fn partly_written(&self) -> Vec<i64> {
+        self.accepted.clone()
+    }
+
+    async fn reopen(&mut self, partition: &SinkPartition) -> Result<bool, ConnectError> {
+        self.partition.clone_from(partition);
+        Ok(true)
     }
 }

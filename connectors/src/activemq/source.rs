@@ -31,7 +31,7 @@ pub(super) struct Reader {
     queue: Queue,
     /// Taken only by `drop`.
     link: Option<Link>,
-    unacknowledged: VecDeque<Vec<DeliveryInfo>>,
+    unacknowledged: VecDeque<Vec<Receipt>>,
     /// The mean size of the values of the last batch.
     value_bytes: Option<usize>,
     idle_since: Option<Instant>,
@@ -64,6 +64,19 @@ impl RecentBatches {
         slot.take_if(|recent| recent.count > 2 && recent.since.elapsed() >= IDLE_THRESHOLD)?
             .oldest_ms
     }
+}
+
+/// A delivery, or `Err` if its content is not available. The client withholds the bytes that it cannot decode, so such a
+/// message is rejected, which moves it to the broker's dead-letter queue.
+type Receipt = Result<DeliveryInfo, DeliveryInfo>;
+
+fn undecodable(info: DeliveryInfo) -> (Receipt, Message) {
+    let mut message = Message::default();
+    message.error = Some("it is not a valid AMQP message, so only the broker's dead-letter queue can keep it".into());
+    message
+        .headers
+        .push(("millstream.payload.omitted".into(), Some("key,value,headers".into())));
+    (Err(info), message)
 }
 
 struct Link {
@@ -122,17 +135,16 @@ impl Link {
     }
 
     /// Receives the next message. This method is cancel safe.
-    async fn receive(&mut self, queue: &Queue) -> Result<(DeliveryInfo, Message), ConnectError> {
+    async fn receive(&mut self, queue: &Queue) -> Result<(Receipt, Message), ConnectError> {
         match self.receiver.recv::<Body<Value>>().await {
             Ok(delivery) => {
                 let (info, message) = delivery.into_parts();
-                Ok((info, from_amqp(message)))
+                Ok(match from_amqp(message) {
+                    Ok(message) => (Ok(info), message),
+                    Err(_) => undecodable(info),
+                })
             }
-            Err(RecvError::MessageDecode(error)) => {
-                let mut message = Message::default();
-                message.error = Some("it is not a valid AMQP message".into());
-                Ok((error.info, message))
-            }
+            Err(RecvError::MessageDecode(error)) => Ok(undecodable(error.info)),
             Err(RecvError::LinkStateError(LinkStateError::RemoteClosedWithError(error))) => {
                 Err(queue.classify_broker_error(&error))
             }
@@ -187,7 +199,13 @@ impl SourceReader for Reader {
             .link
             .as_mut()
             .ok_or_else(|| self.queue.connection_error("it is closed"))?;
-        let deliveries = self.unacknowledged.pop_front().unwrap_or_default();
+        let mut deliveries = Vec::new();
+        for receipt in self.unacknowledged.pop_front().unwrap_or_default() {
+            match receipt {
+                Ok(info) => deliveries.push(info),
+                Err(info) => (link.receiver.reject(info, None).await).map_err(|e| self.queue.connection_error(e))?,
+            }
+        }
         let accepted = link.receiver.accept_all(deliveries).await;
         accepted.map_err(|error| self.queue.connection_error(error))
     }

@@ -19,6 +19,23 @@ const MIN_MILLISECOND_TIMESTAMP: u64 = 100_000_000_000;
 /// An upper bound for the size of the frame overhead, the message ID and the other properties.
 const PROPERTY_BYTES: usize = 400;
 
+/// Whether RabbitMQ or a common plugin sets the header, or acts on it. Applications use the prefix `x-` too.
+pub(super) fn is_control_header(name: &str) -> bool {
+    const NAMES: [&str; 9] = [
+        "CC",
+        "BCC",
+        "x-acquired-count",
+        "x-cache-ttl",
+        "x-death",
+        "x-deduplication-header",
+        "x-delay",
+        "x-delivery-count",
+        "x-received-from",
+    ];
+    const PREFIXES: [&str; 4] = ["x-first-death-", "x-last-death-", "x-shovelled", "x-stream-"];
+    NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
 pub(super) fn from_delivery(delivery: Delivery) -> Message {
     let properties = &delivery.properties;
     let mut message = Message::default();

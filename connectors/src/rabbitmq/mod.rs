@@ -119,7 +119,24 @@ impl RabbitMqExchange {
 #[async_trait]
 impl Sink for RabbitMqExchange {
     fn describe(&self) -> String {
-        format!("RabbitMQ exchange {:?} at {}", self.name, self.server)
+        let key = self
+            .routing_key
+            .as_ref()
+            .map(|key| format!(" with the routing key {key:?}"));
+        format!(
+            "RabbitMQ exchange {:?} at {}{}",
+            self.name,
+            self.server,
+            key.unwrap_or_default()
+        )
+    }
+
+    fn max_connections(&self) -> usize {
+        4
+    }
+
+    fn is_control_header(&self, name: &str) -> bool {
+        message::is_control_header(name)
     }
 
     async fn check(&self) -> Result<(), ConnectError> {

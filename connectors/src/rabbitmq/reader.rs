@@ -7,15 +7,17 @@ use futures::{FutureExt, StreamExt};
 use lapin::Consumer;
 use lapin::message::Delivery;
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
-use lapin::types::{FieldTable, ShortString};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
 use millstream::connect::{Batch, ConnectError, Limit, SourceReader};
 use millstream::prelude::async_trait;
 use tokio::time::{Instant, timeout};
 
 use super::{RabbitMqQueue, connection::Connection, message};
+use crate::endpoint::Server;
 
 /// While the queue has a backlog, a read waits up to `LINGER.0` for each delivery, and collects for up to `LINGER.1`.
 const LINGER: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+const STREAM_OFFSET: &str = "x-stream-offset";
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Reader {
@@ -31,6 +33,8 @@ pub(super) struct Reader {
     /// The estimated number of messages in the queue: the server's last count, minus the deliveries received since.
     ready_messages: u32,
     counted_at: Instant,
+    /// The server, until the queue is known not to be a stream.
+    unchecked: Option<Server>,
 }
 
 impl Reader {
@@ -60,6 +64,7 @@ impl Reader {
             target_batch_size: usize::from(source.prefetch / 4),
             ready_messages: counts.message_count(),
             counted_at: Instant::now(),
+            unchecked: Some(source.server.clone()),
         })
     }
 
@@ -69,20 +74,43 @@ impl Reader {
         let delivery = next
             .ok_or_else(cancelled)?
             .map_err(|error| self.connection.classify(&error))?;
-        // A consumer of a stream starts at its end and ignores acknowledgements, so each restart would lose messages.
-        if delivery
-            .properties
-            .headers()
-            .as_ref()
-            .is_some_and(|all| all.contains_key("x-stream-offset"))
-        {
-            return Err(ConnectError::fatal(format!(
-                "{queue} is a RabbitMQ stream; use a classic or quorum queue"
-            )));
-        }
         self.received.push_back(delivery);
         self.ready_messages = self.ready_messages.saturating_sub(1);
         Ok(())
+    }
+
+    /// Fails for a stream. Its consumer starts at the end and ignores acknowledgements, so each restart would lose messages.
+    async fn refuse_stream(&mut self) -> Result<(), ConnectError> {
+        let first = self.received.front();
+        let Some(server) = self.unchecked.take_if(|_| first.is_some() || self.ready_messages > 0) else {
+            return Ok(());
+        };
+        // A stream adds this header to every message, but so can a publisher.
+        if first.is_some_and(|first| {
+            !first
+                .properties
+                .headers()
+                .iter()
+                .any(|all| all.contains_key(STREAM_OFFSET))
+        }) {
+            return Ok(());
+        }
+        // AMQP does not report the type of a queue, but each refuses this consumer in its own way: a stream for the missing
+        // prefetch limit, and any other for the argument.
+        let (probe, queue, mut arguments) = (Connection::open(&server).await?, &self.queue, FieldTable::default());
+        arguments.insert(STREAM_OFFSET.into(), AMQPValue::LongString("next".into()));
+        let unlimited = probe.channel.basic_qos(0, BasicQosOptions::default());
+        unlimited.await.map_err(|error| probe.classify(&error))?;
+        let consumer = probe
+            .channel
+            .basic_consume(queue.clone(), "".into(), BasicConsumeOptions::default(), arguments);
+        match consumer.await.map_err(|error| probe.classify(&error)) {
+            Err(error) if error.to_string().contains("prefetch count") => Err(ConnectError::fatal(format!(
+                "{queue} is a RabbitMQ stream; use a classic or quorum queue"
+            ))),
+            Err(error) if !error.to_string().contains(STREAM_OFFSET) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     async fn collect(&mut self, limit: Limit) -> Result<(), ConnectError> {
@@ -128,6 +156,7 @@ impl SourceReader for Reader {
         while let Some(next) = self.consumer.next().now_or_never() {
             self.receive(next)?;
         }
+        self.refuse_stream().await?;
         let (mut batch, mut bytes, mut last_tag) = (Batch::default(), 0, None);
         while batch.messages.len() < limit.messages
             && bytes < limit.bytes

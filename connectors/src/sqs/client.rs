@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The response size limit: ten messages of 1 MiB, in which JSON may escape every character.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// The backoffs between retries of a throttled request. If the write failed instead, the runtime would open a new
-/// writer and resend the whole batch, which would be throttled again.
+/// writer, whose requests add to the load.
 const BACKOFFS_MS: [u64; 7] = [25, 50, 100, 200, 400, 800, 1600];
 
 /// A client for one queue. It is cheap to clone.
@@ -44,9 +44,15 @@ struct Inner {
 #[serde(rename_all = "PascalCase")]
 struct BatchResponse {
     #[serde(default)]
-    successful: Vec<serde::de::IgnoredAny>,
+    successful: Vec<SuccessfulEntry>,
     #[serde(default)]
     failed: Vec<FailedEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct SuccessfulEntry {
+    id: String,
 }
 
 #[derive(Deserialize)]
@@ -62,6 +68,10 @@ pub(super) struct Attributes {
 }
 
 impl Attributes {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.attributes.contains_key(name)
+    }
+
     pub(super) fn number(&self, name: &str) -> Option<u64> {
         self.attributes.get(name)?.parse().ok()
     }
@@ -112,12 +122,14 @@ impl Client {
             .await
     }
 
-    /// Sends a batch request. An entry may fail only with one of the `ignored_codes`.
+    /// Sends a batch request. An entry may fail only with one of the `ignored_codes`. `on_success` gets the ID of each
+    /// entry that has succeeded.
     pub(super) async fn batch(
         &self,
         action: &'static str,
         entries: &[impl Serialize + Sync],
         ignored_codes: &[&str],
+        on_success: impl Fn(&str) + Send,
     ) -> Result<(), ConnectError> {
         #[derive(Serialize)]
         #[serde(rename_all = "PascalCase")]
@@ -125,6 +137,7 @@ impl Client {
             entries: &'a [T],
         }
         let response: BatchResponse = self.call(action, Entries { entries }).await?;
+        response.successful.iter().for_each(|entry| on_success(&entry.id));
         let mut codes = response.failed.iter().map(|entry| short_error_code(&entry.code));
         if let Some(code) = codes.find(|code| !ignored_codes.contains(code)) {
             return Err(self.error(action, code));

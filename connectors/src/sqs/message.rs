@@ -12,6 +12,7 @@ const ID: &str = "millstream_id";
 const KEY: &str = "millstream_key";
 const TIMESTAMP: &str = "millstream_timestamp";
 
+const SELECT_HEADERS: &str = "select the headers with `SinkOptions::headers`";
 const MAX_ATTRIBUTES: usize = 10;
 const MAX_GROUP_BYTES: usize = 128;
 
@@ -55,6 +56,13 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
+    pub(super) fn redeliveries(&self) -> u32 {
+        let count = self.attributes.get("ApproximateReceiveCount");
+        count
+            .and_then(|count| count.parse::<u32>().ok()?.checked_sub(1))
+            .unwrap_or(0)
+    }
+
     /// Returns the message and its receipt handle.
     pub(super) fn convert(mut self, base64: bool) -> (Message, String) {
         let mut message = Message::default();
@@ -109,9 +117,11 @@ impl Outgoing {
         let mut attributes = BTreeMap::new();
         for (name, value) in &record.headers {
             let value = value.as_deref().filter(|value| !value.is_empty());
-            let value = value.ok_or("it has a header without a value")?;
+            let value = value.ok_or_else(|| format!("it has a header without a value; {SELECT_HEADERS}"))?;
             if !is_attribute_name(name) {
-                return Err("it has a header whose name is not valid for a message attribute".into());
+                return Err(format!(
+                    "it has a header whose name is not valid for a message attribute; {SELECT_HEADERS}"
+                ));
             }
             attributes.insert(name.as_str(), value);
         }
@@ -124,7 +134,7 @@ impl Outgoing {
         };
         if attributes.len() > MAX_ATTRIBUTES {
             return Err(format!(
-                "its headers, key, timestamp and ID exceed {MAX_ATTRIBUTES} message attributes"
+                "its headers, key, timestamp and ID exceed {MAX_ATTRIBUTES} message attributes; {SELECT_HEADERS}"
             ));
         }
         let sizes = attributes
@@ -164,8 +174,12 @@ fn text(bytes: &[u8]) -> Option<&str> {
 fn is_attribute_name(name: &str) -> bool {
     let is_word =
         |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
-    let is_reserved = |(first, _): (&str, _)| first.eq_ignore_ascii_case("aws") || first.eq_ignore_ascii_case("amazon");
-    name.len() <= 256 && name.split('.').all(is_word) && !name.split_once('.').is_some_and(is_reserved)
+    name.len() <= 256 && name.split('.').all(is_word) && !is_reserved(name)
+}
+
+pub(super) fn is_reserved(name: &str) -> bool {
+    (name.split_once('.'))
+        .is_some_and(|(first, _)| first.eq_ignore_ascii_case("aws") || first.eq_ignore_ascii_case("amazon"))
 }
 
 pub(super) fn sha256_hex(bytes: &[u8]) -> String {

@@ -118,6 +118,14 @@ impl Sink for Sqs {
         Source::describe(self)
     }
 
+    fn max_connections(&self) -> usize {
+        4
+    }
+
+    fn is_control_header(&self, name: &str) -> bool {
+        message::is_reserved(name)
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         self.checked_client().await.map(drop)
     }

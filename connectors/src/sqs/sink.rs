@@ -4,9 +4,10 @@
 //! order, and all messages of a FIFO group are in the same lane.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use futures::future::try_join_all;
-use millstream::connect::{ConnectError, SinkPartition, SinkRecord, SinkWriter};
+use futures::future::join_all;
+use millstream::connect::{ConnectError, ConnectErrorKind, SinkPartition, SinkRecord, SinkWriter};
 use millstream::prelude::async_trait;
 
 use super::client::Client;
@@ -23,6 +24,8 @@ pub(super) struct Writer {
     partition: SinkPartition,
     max_bytes: usize,
     base64: bool,
+    /// The offsets that SQS has accepted in the last write.
+    accepted: Mutex<Vec<i64>>,
 }
 
 impl Writer {
@@ -33,7 +36,12 @@ impl Writer {
             partition,
             max_bytes: max_bytes.map_or(MAX_BYTES, |bytes| bytes as usize),
             base64,
+            accepted: Mutex::default(),
         })
+    }
+
+    fn accepted(&self) -> MutexGuard<'_, Vec<i64>> {
+        self.accepted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn convert(&self, record: &SinkRecord) -> Result<Outgoing, String> {
@@ -56,7 +64,8 @@ impl Writer {
                 bytes <= MAX_BATCH_BYTES
             });
             let (request, rest) = messages.split_at(fitting.count().max(1));
-            self.client.batch("SendMessageBatch", request, &[]).await?;
+            let accept = |id: &str| self.accepted().extend(id.parse::<i64>());
+            self.client.batch("SendMessageBatch", request, &[], accept).await?;
             messages = rest;
         }
         Ok(())
@@ -66,6 +75,7 @@ impl Writer {
 #[async_trait]
 impl SinkWriter for Writer {
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        self.accepted().clear();
         let count = records.len().div_ceil(MESSAGES_PER_REQUEST).clamp(1, CONCURRENCY);
         let mut lanes: Vec<Vec<Outgoing>> = (0..count).map(|_| Vec::new()).collect();
         let hasher = RandomState::new();
@@ -82,6 +92,19 @@ impl SinkWriter for Writer {
             lanes[lane % count].push(message);
         }
         let sends: Vec<_> = lanes.iter().map(|lane| self.send(lane)).collect();
-        try_join_all(sends).await.map(drop)
+        // Every lane runs to its end, because a request cannot be recalled, and only its response says what was stored.
+        let errors = join_all(sends).await.into_iter().filter_map(Result::err);
+        errors
+            .min_by_key(|error| error.kind() == ConnectErrorKind::Rejected)
+            .map_or(Ok(()), Err)
+    }
+
+    fn partly_written(&self) -> Vec<i64> {
+        self.accepted().clone()
+    }
+
+    async fn reopen(&mut self, partition: &SinkPartition) -> Result<bool, ConnectError> {
+        self.partition.clone_from(partition);
+        Ok(true)
     }
 }

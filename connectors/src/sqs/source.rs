@@ -38,6 +38,7 @@ const EXPIRED_RECEIPT_CODES: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotI
 struct Lease {
     receipt: String,
     renewed_at: Instant,
+    redeliveries: u32,
 }
 
 type Received = Vec<(Message, Lease)>;
@@ -55,6 +56,7 @@ pub(super) struct Reader {
     buffered: VecDeque<(Message, Lease)>,
     unacknowledged: VecDeque<Vec<Lease>>,
     next_backlog_check: Instant,
+    has_redrive_policy: bool,
 }
 
 impl Reader {
@@ -68,6 +70,7 @@ impl Reader {
             buffered: VecDeque::new(),
             unacknowledged: VecDeque::new(),
             next_backlog_check: Instant::now(),
+            has_redrive_policy: false,
         }
     }
 
@@ -130,6 +133,7 @@ impl Reader {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let attributes = self.client.attributes().await?;
         self.next_backlog_check = Instant::now() + COUNT_INTERVAL;
+        self.has_redrive_policy = attributes.has("RedrivePolicy");
         let counts = ["", "NotVisible", "Delayed"].map(|kind| format!("ApproximateNumberOfMessages{kind}"));
         let stored: u64 = counts.iter().filter_map(|name| attributes.number(name)).sum();
         let read: usize = self.unacknowledged.iter().map(Vec::len).sum();
@@ -157,6 +161,13 @@ impl SourceReader for Reader {
         self.unacknowledged.retain(|leases| !leases.is_empty());
         if Instant::now() >= self.next_backlog_check {
             self.count_backlog(&mut batch).await?;
+        }
+        if let Some(leases) = self
+            .unacknowledged
+            .back()
+            .filter(|_| self.has_redrive_policy && !batch.messages.is_empty())
+        {
+            batch.redeliveries = leases.iter().map(|lease| lease.redeliveries).max().unwrap_or(0);
         }
         Ok(batch)
     }
@@ -214,13 +225,22 @@ async fn receive(client: Client, visibility_timeout: Duration, base64: bool) -> 
         "MaxNumberOfMessages": MESSAGES_PER_REQUEST,
         "WaitTimeSeconds": 1,
         "VisibilityTimeout": visibility_timeout.as_secs(),
-        "MessageSystemAttributeNames": ["SentTimestamp", "MessageGroupId"],
+        "MessageSystemAttributeNames": ["SentTimestamp", "MessageGroupId", "ApproximateReceiveCount"],
         "MessageAttributeNames": ["All"],
     });
     let response: Response = client.call("ReceiveMessage", parameters).await?;
     let renewed_at = Instant::now();
-    let messages = response.messages.into_iter().map(|message| message.convert(base64));
-    let leased = messages.map(|(message, receipt)| (message, Lease { receipt, renewed_at }));
+    let leased = response.messages.into_iter().map(|incoming| {
+        let (redeliveries, (message, receipt)) = (incoming.redeliveries(), incoming.convert(base64));
+        (
+            message,
+            Lease {
+                receipt,
+                renewed_at,
+                redeliveries,
+            },
+        )
+    });
     Ok(leased.collect())
 }
 
@@ -249,7 +269,7 @@ async fn change_visibility_or_delete(
     for lane in entries.chunks(lane_size) {
         lanes.push(async move {
             for request in lane.chunks(MESSAGES_PER_REQUEST) {
-                client.batch(action, request, ignored_codes).await?;
+                client.batch(action, request, ignored_codes, |_| {}).await?;
             }
             Ok::<_, ConnectError>(())
         });
