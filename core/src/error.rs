@@ -83,8 +83,8 @@ impl ErrorKind {
             Self::MissingSourceTopic => "create the source topics or correct their names",
             Self::IncorrectlyPartitioned => "give joined topics the same number of partitions",
             Self::PartitionsAdded => {
-                "move the state with move_state_from, repartition the input to as many partitions as the state has, or \
-                 reset the application"
+                "move the state with move_state_from, or read the topic with Consumed::repartition(); a reset needs that too, \
+                 because the old records stay in their partitions"
             }
             Self::BrokerUnavailable => "check bootstrap_servers, the network and the security settings",
             Self::UnsupportedBroker => NO_STREAMS_GROUPS_ADVICE,

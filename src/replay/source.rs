@@ -1,9 +1,10 @@
 //! Turns a typed [`Input`] into the serialized rows of a source topic, partitioned and in stamp order. A row's *stamp*
 //! is its position in the order of all input, which sorts by event time first.
 use std::{
+    ops::RangeInclusive,
     rc::Rc,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -61,6 +62,8 @@ pub(crate) struct SourceProgress {
     pub(crate) delivered: AtomicU64,
     /// The fraction of the input that has been read, in millionths, or 0 if it is unknown.
     pub(crate) millionths: AtomicU64,
+    /// In a warm start, the event times of all rows once they have been read, including those after the cut-over.
+    pub(crate) times: OnceLock<RangeInclusive<i64>>,
     /// Set this to make `Source::read` return an error soon, even while it is collecting rows to sort.
     pub(crate) is_cancelled: AtomicBool,
 }
@@ -143,6 +146,7 @@ impl Source {
             read += 1;
         }
         self.publish_progress(read, progress)?;
+        progress.times.get_or_init(|| reader.times.0..=reader.times.1);
         progress.millionths.store(1_000_000, Relaxed);
         sorter.drain(&mut deliver)
     }
@@ -186,6 +190,8 @@ struct Reader {
     order: RowOrder,
     /// The last valid event time.
     time: i64,
+    /// In a warm start, the lowest and the highest event time.
+    times: (i64, i64),
     /// For each partition, the generator of its stamps and its highest event time so far.
     partitions: Vec<(SourceStamps, i64)>,
 }
@@ -216,6 +222,7 @@ impl Reader {
             graph,
             order: source.input.order(),
             time: -1,
+            times: (i64::MAX, -1),
             partitions: (0..settings.partitions).map(stamps).collect(),
         })
     }
@@ -244,6 +251,9 @@ impl Reader {
             .graph
             .extract_timestamp(SourceIndex(0), &RawRecord { topic, ..record }, *partition_time);
         let time = time.map_err(|e| extractor_error(source, &e, row.timestamp))?;
+        if cut_over.is_some() && time >= 0 {
+            self.times = (time.min(self.times.0), time.max(self.times.1));
+        }
         match cut_over {
             Some(cut_over) if time >= cut_over => return Ok(None),
             // A warm start writes the row to Kafka, which would reject a negative timestamp.

@@ -119,7 +119,13 @@ impl Reader {
         let run = move || application_scope::within(id, || read(source, &settings, &shared, &sender));
         let spawned = std::thread::Builder::new().name("history-reader".into()).spawn(run);
         spawned.map_err(|e| Error::new(ErrorKind::Fatal, format!("no thread can be started to read it: {e}")))?;
-        Ok(Box::new(Self { rows, progress }))
+        Ok(Records {
+            rows: Box::new(Self {
+                rows,
+                progress: progress.clone(),
+            }),
+            times: Box::new(move || progress.times.get().cloned()),
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Lineage, LogId, LogPosition, Task, input::Input};
 use crate::{
     cluster::{Consumer, TopicPartition},
-    dsl::engine::{OffsetReset, repeats},
+    dsl::engine::{OffsetReset, TopicRef, repeats},
     error::{Error, ErrorKind, Result},
 };
 
@@ -140,6 +140,11 @@ impl Task {
                 input.reset = OffsetReset::Earliest;
             }
         }
+    }
+
+    /// Returns the topic or pattern that the topology declares for an input.
+    pub fn source_of(&self, index: usize) -> Option<&TopicRef> {
+        self.graph.sources().get(self.inputs.get(index)?.source.0 as usize)
     }
 
     /// Assigns an input to the consumer at the task's position.

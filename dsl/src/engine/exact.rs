@@ -9,6 +9,7 @@ pub(crate) struct ExactRules {
     pub(crate) is_exact: bool,
     pub(crate) refuses_wall_clock: bool,
     pub(crate) refuses_punctuations: bool,
+    pub(crate) refuses_missing_history: bool,
     /// The nodes that write, read or store the updates that one part of a table operator sends to another.
     pub(crate) table_update_nodes: Vec<Arc<str>>,
     /// The stores of versioned global tables, which a processor must not read.

@@ -3,8 +3,9 @@
 //! A task uses marks to detect that the topology has changed, and to resume the resulting migration after a restart.
 //! If the input partitions of a task have different values for a mark, the highest value is used.
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
 };
 
 /// The kind of a mark. Its prefix is part of the stored format.
@@ -12,6 +13,8 @@ use std::{
 pub(crate) enum Mark {
     /// Per `rolling` operator: the time up to which the task had processed input before the operator was added, or -1.
     AddedAt,
+    /// Per `rolling` operator: the last time at which the task skipped source records that would have reached it.
+    Gap,
     /// Per clock: the time up to which its operator has [closed](super::grace) windows.
     ClosedUntil,
     /// Per source topic whose log has *restarted*: it was recreated or truncated, so it reuses earlier offsets. The
@@ -29,6 +32,7 @@ pub(crate) enum Mark {
 impl Mark {
     const ALL: &[Self] = &[
         Self::AddedAt,
+        Self::Gap,
         Self::ClosedUntil,
         Self::Log,
         Self::BackfillProgress,
@@ -39,6 +43,7 @@ impl Mark {
     pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
+            Self::Gap => "#G",
             Self::ClosedUntil => "#C",
             Self::Log => "#L",
             Self::BackfillProgress => "#F",
@@ -65,6 +70,7 @@ pub struct Marks {
     source_times: RefCell<Vec<i64>>,
     /// The nodes that had a committed clock when the task was opened.
     known_clocks: RefCell<BTreeSet<usize>>,
+    incomplete_until: RefCell<BTreeMap<String, Rc<Cell<i64>>>>,
 }
 
 impl Marks {
@@ -113,6 +119,20 @@ impl Marks {
 
     pub(crate) fn has_known_clock(&self, node: usize) -> bool {
         self.known_clocks.borrow().contains(&node)
+    }
+
+    /// Returns the cell with the latest time at which the input of a `rolling` operator may lack a record, or -1.
+    pub(crate) fn incomplete_until(&self, operator: &str) -> Rc<Cell<i64>> {
+        let mut cells = self.incomplete_until.borrow_mut();
+        cells
+            .entry(operator.to_owned())
+            .or_insert_with(|| Rc::new(Cell::new(-1)))
+            .clone()
+    }
+
+    /// Whether the offset metadata entry `name` reports skipped input to the tasks downstream.
+    pub fn is_gap(name: &str) -> bool {
+        name.starts_with(Mark::Gap.prefix())
     }
 
     pub(crate) fn add_reranking(&self, is_pending: Condition) {

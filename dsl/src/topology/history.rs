@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Builder, Hazard, Risk, SinkTarget, TopicRef, TopologyWriter,
+    Builder, Hazard, Risk, SinkTarget, TopicRef, Topology, TopologyWriter,
     node::{Node, NodeKind, async_settings, descendants, reachable_from, topic_readers, topics_read},
 };
 
@@ -63,6 +63,14 @@ impl HistoryPlan {
 
     pub(super) fn covers(&self, topic: &TopicRef) -> bool {
         matches!(topic, TopicRef::External(name) if self.topics.contains(name))
+    }
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// Whether start-up fails if it finds that old records are missing.
+    pub fn refuses_missing_history(&self) -> bool {
+        self.inner.analysis.exact_rules.refuses_missing_history
     }
 }
 

@@ -278,6 +278,7 @@ impl StreamThreadFactory {
         let cx = ThreadContext {
             index: self.index,
             compact_offsets: b.compact_offsets,
+            whole_since: b.whole_since.clone(),
             config: b.config.clone(),
             topology: b.topology.clone(),
             engine: b.engine.clone(),

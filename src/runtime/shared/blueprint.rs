@@ -1,6 +1,6 @@
 //! The result of start-up, from which the threads of an instance are built.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     coarse_clock::CoarseClock,
@@ -36,6 +36,8 @@ pub(crate) struct Blueprint {
     /// The generation of the manifest of this version, or zero if it has none.
     pub(crate) generation: u64,
     pub(crate) compact_offsets: bool,
+    /// See `Manifest::whole_since`.
+    pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) engine: StateEngine,

@@ -3,7 +3,7 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     history::WarmStart,
@@ -32,6 +32,7 @@ pub(super) struct Recorded {
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     pub(super) reads_compact_offsets: bool,
+    pub(super) whole_since: BTreeMap<String, i64>,
 }
 
 pub(super) async fn apply(
@@ -46,6 +47,7 @@ pub(super) async fn apply(
         pending: None,
         generation: plan.generation,
         reads_compact_offsets: plan.reads_compact_offsets,
+        whole_since: plan.whole_since.clone(),
     };
     for action in &plan.actions {
         if let Some(sentence) = action.describe() {
@@ -225,6 +227,7 @@ async fn record_manifest(
     {
         require(first.agrees_with(&own.manifest), &config.application_id)?;
         (recorded.generation, recorded.reads_compact_offsets) = (first.generation, first.reads_compact_offsets);
+        recorded.whole_since.extend(first.whole_since.clone());
     }
     Ok(())
 }

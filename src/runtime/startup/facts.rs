@@ -34,6 +34,7 @@ pub(super) enum Unknown {
     InputSamples,
     Unconvertible,
     Histories,
+    WholeSince,
 }
 
 pub(super) type Known<T = ()> = std::result::Result<T, Unknown>;
@@ -111,6 +112,16 @@ pub(super) struct InputSample {
 /// The source topics whose history is not loaded yet, each with what prevents the load.
 pub(super) type UnloadedHistories = Vec<(String, Result<()>)>;
 
+/// Since when the application has all records of the sources of its rolling features.
+#[derive(Clone, Default)]
+pub(super) struct WholeSince {
+    /// See `Manifest::whole_since`.
+    pub(super) times: BTreeMap<String, i64>,
+    /// A sentence for each source that has lost records, and for each that merely begins at its time.
+    pub(super) losses: Vec<String>,
+    pub(super) beginnings: Vec<String>,
+}
+
 #[derive(Default)]
 pub(super) struct Facts {
     /// The partition counts of those inputs and changelogs that exist.
@@ -138,6 +149,7 @@ pub(super) struct Facts {
     /// The stores with outdated keys that no task can convert.
     pub(super) unconvertible: Option<BTreeSet<String>>,
     pub(super) histories: Option<UnloadedHistories>,
+    pub(super) whole_since: Option<WholeSince>,
 }
 
 impl Facts {

@@ -91,6 +91,7 @@ impl Startup {
             config,
             // Kafka Streams must be able to continue from the offsets of an unordered topology.
             compact_offsets: recorded.reads_compact_offsets && plan.topology.event_time().ordering_slack().is_some(),
+            whole_since: recorded.whole_since,
             topology: plan.topology,
             description: Arc::new(plan.description),
             generation: recorded.generation + u64::from(recorded.pending.is_some()),
@@ -220,6 +221,7 @@ impl Startup {
             )
             .await
             {
+                Ok(_) if plan.loads_features() => {}
                 Ok(recorded) => return Ok((plan, recorded)),
                 Err(Failure::Fatal(error)) => return Err(error),
                 Err(failure) => {

@@ -1,6 +1,6 @@
 //! The resources that the parts of a stream thread share.
 
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use crate::{
     cluster::Waker,
@@ -29,6 +29,7 @@ pub(crate) struct ThreadContext {
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
     pub(crate) compact_offsets: bool,
+    pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) engine: StateEngine,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) state: Arc<StateMachine>,

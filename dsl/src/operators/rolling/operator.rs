@@ -52,6 +52,7 @@ struct Operator<K, V, W> {
     grace: Grace,
     idle: IdleKeys,
     sweep: Sweep,
+    incomplete_until: Rc<Cell<i64>>,
     update: Cell<Option<Box<Update>>>,
     children: Children<K, W>,
     late: Option<Children<K, V>>,
@@ -98,6 +99,7 @@ impl<V: 'static> Rolling<V> {
                 idle: IdleKeys::new(store.clone(), definition.plan.retention()),
                 store,
                 clock: Clock::default(),
+                incomplete_until: scope.context().marks.incomplete_until(&plan.name),
                 update: Cell::new(None),
                 late: scope.take_late(),
                 children: scope.children()?,
@@ -150,6 +152,7 @@ impl<K, V, W> Operator<K, V, W> {
         let result = cx.call(&plan.name, || -> Result<Option<W>> {
             write_key(&**key, record.key, &mut update.key).map_err(RollingError::Unwritable)?;
             update.rows.select(&update.key);
+            update.limit_completeness(self.incomplete_until.get())?;
             let is_emitted = emit_predicate
                 .as_ref()
                 .is_none_or(|emit_predicate| emit_predicate(record.value));

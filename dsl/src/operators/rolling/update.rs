@@ -35,6 +35,7 @@ pub(super) struct Update {
     pub(super) key: Vec<u8>,
     cells: Vec<u8>,
     buffer: Vec<u8>,
+    incomplete_until: i64,
 }
 
 impl Update {
@@ -51,7 +52,24 @@ impl Update {
             key: Vec::new(),
             cells: Vec::new(),
             buffer: Vec::new(),
+            incomplete_until: -1,
         }))
+    }
+
+    /// Makes all features count as added no earlier than `until`. Queries learn that from the catalog.
+    #[inline]
+    pub(super) fn limit_completeness(&mut self, until: i64) -> Result<()> {
+        if until <= self.incomplete_until {
+            return Ok(());
+        }
+        if self.catalog.is_none() && self.layout.features.iter().any(|feature| feature.added_at < until) {
+            self.catalog = Catalog::read(&self.rows.store)?;
+        }
+        let stored = self.catalog.iter_mut().flat_map(|catalog| catalog.added.values_mut());
+        let used = self.layout.features.iter_mut().map(|feature| &mut feature.added_at);
+        stored.chain(used).for_each(|time| *time = until.max(*time));
+        self.incomplete_until = until;
+        Ok(())
     }
 
     /// Logs a warning if the catalog has changed and features were added at one of these times.

@@ -20,6 +20,7 @@ pub(super) fn plan(writer: &TopologyWriter, order: &OrderPlan) -> ExactRules {
         is_exact: true,
         refuses_wall_clock: refuses(Risk::WallClock),
         refuses_punctuations: refuses(Risk::Punctuation),
+        refuses_missing_history: refuses(Risk::MissingHistory),
         refused_stores: versioned.map(|store| store.spec.name.clone()).collect(),
         refused_topics: super::outputs::refused_topics(writer, order),
         table_update_nodes: with_neighbours.map(|n| nodes[n].name.clone()).collect(),

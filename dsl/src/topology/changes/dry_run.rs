@@ -3,11 +3,11 @@
 //! A back-fill sends the existing rows of a table to an operator that was added to it; see `backfill.rs`.
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
-use millstream_state::{NoChangelog, StateEngine, TaskState};
+use millstream_state::{NoChangelog, StateEngine, StoreSpec, TaskState};
 
 use super::backfill::{BackfillPlan, plan_backfill_with};
-use crate::engine::{GraphOptions, GraphPart, NoOutput, TaskEnvironment, TaskGraph};
-use crate::topology::{Subtopology, Topology};
+use crate::engine::{GraphOptions, GraphPart, NoOutput, RawRecord, SourceIndex, TaskEnvironment, TaskGraph};
+use crate::topology::{Subtopology, TopicRef, Topology};
 
 /// The committed state of a task, as read from the cluster.
 pub struct CommittedTask {
@@ -45,17 +45,40 @@ pub fn predict_backfill(
 pub(super) fn build_empty_task(topology: &Topology, subtopology: &Subtopology) -> Option<TaskGraph> {
     let stores = subtopology.stores.iter().chain(topology.global_stores());
     let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
-    let task_id: Arc<str> = format!("{}_0", subtopology.id).into();
-    let database = StateEngine::in_memory().open_task(&task_id, &specs).ok()?;
+    build_empty(
+        topology,
+        GraphPart::DormantTask(subtopology.id),
+        &format!("{}_0", subtopology.id),
+        &specs,
+    )
+}
+
+/// Returns a function that gives the event time of a record of `source`, unless the source would refuse the record.
+pub fn event_times(
+    topology: &Topology,
+    source: &TopicRef,
+    wall_ms: i64,
+) -> impl Fn(&RawRecord<'_>) -> Option<i64> + use<> {
+    let graph = build_empty(topology, GraphPart::Source(source), "input", &[]);
+    move |record| {
+        let graph = graph.as_ref()?;
+        graph.context.set_wall_clock(wall_ms);
+        let time = graph.extract_timestamp(SourceIndex(0), record, -1).ok()?;
+        (time >= 0 && graph.can_read(SourceIndex(0), record).ok()?).then_some(time)
+    }
+}
+
+fn build_empty(topology: &Topology, part: GraphPart<'_>, task_id: &str, specs: &[StoreSpec]) -> Option<TaskGraph> {
+    let database = StateEngine::in_memory().open_task(task_id, specs).ok()?;
     let environment = TaskEnvironment {
         application_id: "".into(),
-        task_id,
+        task_id: task_id.into(),
         partition: 0,
         collector: Rc::new(NoOutput),
         state: TaskState::new(database, Rc::new(NoChangelog), 0),
         handlers: Arc::default(),
         wall_clock_ms: 0,
     };
-    let options = GraphOptions::standalone(GraphPart::DormantTask(subtopology.id));
+    let options = GraphOptions::standalone(part);
     topology.instantiate(environment, options).ok()
 }

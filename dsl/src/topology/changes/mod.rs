@@ -1,6 +1,7 @@
 //! The effects of a deployment on stored data, as functions of a topology. Not a stable interface.
 mod added_features;
 mod backfill;
+mod completeness;
 mod dry_run;
 pub mod growth;
 mod input_partitioning;
@@ -11,7 +12,8 @@ mod returning;
 pub use super::keys::EmbeddedKey;
 pub use added_features::mark_added_features;
 pub use backfill::{BackfillPlan, plan_backfill};
-pub use dry_run::{CommittedTask, predict_backfill};
+pub use completeness::{feature_sources, limit_completeness, mark_gap};
+pub use dry_run::{CommittedTask, event_times, predict_backfill};
 pub use growth::{coupled_clocks, stateful_inputs, store_move};
 pub use input_partitioning::{input_key_holders, inputs_with_source_keys, partition_by_input};
 pub use keys::{StoreKeys, held_key, input_routes, move_obstacle, store_keys, unconvertible_keys};

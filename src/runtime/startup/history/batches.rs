@@ -27,6 +27,9 @@ pub(super) struct Position {
     /// A hash of the first `rows` rows. A loader that resumes compares it, to detect that the files have changed.
     digest: u64,
     pub(super) is_complete: bool,
+    /// The event time from which a complete history lacks no record. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) whole_since: Option<i64>,
 }
 
 impl Position {
@@ -37,6 +40,7 @@ impl Position {
             rows: 0,
             digest: fnv::EMPTY,
             is_complete: false,
+            whole_since: None,
         }
     }
 
@@ -68,7 +72,7 @@ impl Position {
 /// Splits a history into batches. The input can be read only once, so a batch is kept until this or another instance
 /// has committed it.
 pub(super) struct Batches {
-    records: Records,
+    pub(super) records: Records,
     batch_start: Position,
     pub(super) batch: VecDeque<SourceRecord>,
     max_rows: usize,
@@ -106,7 +110,7 @@ impl Batches {
 
     /// Returns false if the input is not ready.
     fn read_row(&mut self) -> Result<bool> {
-        match self.records.next().transpose()? {
+        match self.records.rows.next().transpose()? {
             None => self.is_exhausted = true,
             Some(None) => return Ok(false),
             Some(Some(record)) => {

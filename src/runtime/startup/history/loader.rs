@@ -10,6 +10,7 @@ use super::{
     History,
     batches::{Batches, Position},
     checks::{self, KeySample},
+    gap::Overlap,
 };
 use crate::{
     clock::Now,
@@ -48,7 +49,7 @@ enum Stage {
     Read(SourceWriter, Position, Duration),
     /// Commits the batch with the position after it.
     Commit(SourceWriter, Position),
-    Done,
+    Done(Position),
 }
 
 pub(super) struct Loader {
@@ -65,6 +66,7 @@ pub(super) struct Loader {
     batches: Option<Batches>,
     batch_rows: usize,
     sample: KeySample,
+    overlap: Overlap,
     positions: PositionReader,
     stage: Stage,
     /// The offset of the last position record, and when this instance first saw it.
@@ -95,6 +97,7 @@ impl Loader {
             batches: None,
             batch_rows,
             sample: KeySample::default(),
+            overlap: Overlap::default(),
             positions: PositionReader::new(&config.application_id, source),
             stage: Stage::Watch,
             last_seen: None,
@@ -106,21 +109,34 @@ impl Loader {
 
     /// Returns whether anything is left to load. Fails if the history and its topic would not fit together.
     pub(super) async fn inspect(&mut self, session: &mut Session<'_>) -> AttemptResult<bool> {
+        if self.loaded().is_some() {
+            return Ok(false);
+        }
         let poll = || {
             self.positions
                 .poll(session.cluster, session.admin, Isolation::ReadCommitted)
         };
         poll_to_completion(session.timer, self.config.startup_timeout, poll).await?;
-        if self.stored_position()?.is_some_and(|position| position.is_complete) {
+        if let Some(position) = self.stored_position()?.filter(|position| position.is_complete) {
+            self.stage = Stage::Done(position);
             return Ok(false);
         }
         if self.history.is_some() {
             checks::check_source_is_complete(session, &self.source, self.cut_over, session.timer.now().wall_ms)?;
+            self.overlap = Overlap::read(session, &self.topology, &self.source, self.cut_over).await?;
             if self.topology.history_plan().keeps_state_by_partition(&self.source) {
                 self.sample = KeySample::take(session, &self.source).await?;
             }
         }
         Ok(true)
+    }
+
+    /// Returns the last position, once the history is complete.
+    pub(super) fn loaded(&self) -> Option<Position> {
+        match self.stage {
+            Stage::Done(position) => Some(position),
+            _ => None,
+        }
     }
 
     pub(super) fn error(&self, cause: Error) -> Error {
@@ -148,7 +164,9 @@ impl Loader {
             }
         };
         self.waiting_since = None;
-        Ok((!matches!(self.stage, Stage::Done)).then_some(backoff))
+        let is_loaded = self.loaded().is_some();
+        self.batches.take_if(|_| is_loaded);
+        Ok((!is_loaded).then_some(backoff))
     }
 
     fn attempt(&mut self, session: &mut Session<'_>, now: Now) -> AttemptResult {
@@ -159,11 +177,11 @@ impl Loader {
             Stage::Claim(writer) => writer.claim(&*self.cluster, session.admin, &mut self.positions)?,
             Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode(), &[])?,
             Stage::Commit(writer, end) => writer.commit(batch, &end.encode(), &[])?,
-            Stage::Read(..) | Stage::Done => {}
+            Stage::Read(..) | Stage::Done(_) => {}
         }
         self.stage = match std::mem::replace(&mut self.stage, Stage::Watch) {
             Stage::Claim(writer) => match self.stored_position()? {
-                Some(position) if position.is_complete => Stage::Done,
+                Some(position) if position.is_complete => Stage::Done(position),
                 Some(position) => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
                 None => {
                     checks::check_no_earlier_input(session, &self.topic)?;
@@ -172,7 +190,7 @@ impl Loader {
             },
             Stage::CommitPosition(writer, position) => self.continue_with(writer, position, now)?,
             Stage::Read(writer, position, due) => match self.read_after(&position).map_err(Failure::Fatal)? {
-                Some(end) => Stage::Commit(writer, end),
+                Some(end) => Stage::Commit(writer, self.check_end(session, end)?),
                 None if now.elapsed >= due => Stage::CommitPosition(writer, position),
                 None => Stage::Read(writer, position, due),
             },
@@ -180,7 +198,7 @@ impl Loader {
                 self.batches.iter_mut().for_each(|batches| batches.committed(end));
                 self.continue_with(writer, end, now)?
             }
-            stage @ (Stage::Watch | Stage::Done) => stage,
+            stage @ (Stage::Watch | Stage::Done(_)) => stage,
         };
         Ok(())
     }
@@ -190,7 +208,7 @@ impl Loader {
         self.failures = 0;
         self.log_progress(&position, now);
         Ok(match position.is_complete {
-            true => Stage::Done,
+            true => Stage::Done(position),
             false if writer.is_reusable() => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
             false => self.claim()?,
         })
@@ -209,8 +227,8 @@ impl Loader {
             self.stored_position()?,
             self.positions.last.as_ref().map(|(offset, _)| *offset),
         );
-        if stored.is_some_and(|position| position.is_complete) {
-            self.stage = Stage::Done;
+        if let Some(position) = stored.filter(|position| position.is_complete) {
+            self.stage = Stage::Done(position);
             return Ok(());
         }
         if offset != before {
@@ -266,6 +284,16 @@ impl Loader {
         let end = batches.read_after(position)?;
         if end.is_some() {
             self.sample.compare(&self.source, &batches.batch)?;
+        }
+        Ok(end)
+    }
+
+    /// Checks the last position for a gap before it is committed, so that a longer export can still continue the load.
+    fn check_end(&self, session: &mut Session<'_>, mut end: Position) -> AttemptResult<Position> {
+        if end.is_complete
+            && let Some(times) = self.batches.as_ref().and_then(|batches| (batches.records.times)())
+        {
+            end.whole_since = Some(self.overlap.whole_since(session, &self.topology, &self.source, times)?);
         }
         Ok(end)
     }

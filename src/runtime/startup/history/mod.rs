@@ -6,9 +6,10 @@
 
 mod batches;
 mod checks;
+mod gap;
 mod loader;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use loader::Loader;
 
@@ -26,8 +27,13 @@ use crate::{
     },
 };
 
-/// The records of a history, in load order. An item of `Ok(None)` means that the next record is not ready yet.
-pub(crate) type Records = Box<dyn Iterator<Item = Result<Option<SourceRecord>>>>;
+/// The input of a history.
+pub(crate) struct Records {
+    /// The records in load order. An item of `Ok(None)` means that the next record is not ready yet.
+    pub(crate) rows: Box<dyn Iterator<Item = Result<Option<SourceRecord>>>>,
+    /// After the last record, returns the event times of the input, including its rows after the cut-over.
+    pub(crate) times: Box<dyn Fn() -> Option<RangeInclusive<i64>>>,
+}
 /// Opens a history, given the partition count of its topic. It is called only if something is left to load.
 pub(crate) type History = Box<dyn FnOnce(i32) -> Result<Records> + Send>;
 /// The histories, by source topic.
@@ -70,9 +76,18 @@ impl WarmStart {
         Ok(unloaded)
     }
 
+    /// Returns the event time from which the history and the topic together have all records, once it is loaded.
+    pub(super) fn whole_since(&self, topic: &str) -> Option<i64> {
+        self.0
+            .iter()
+            .find(|loader| *loader.source == *topic)?
+            .loaded()?
+            .whole_since
+    }
+
     /// Returns once all history of a source topic is in Kafka.
     pub(super) async fn load(&mut self, session: &mut Session<'_>, topic: &str) -> Result<()> {
-        for mut loader in self.0.extract_if(.., |loader| *loader.source == *topic) {
+        for loader in self.0.iter_mut().filter(|loader| *loader.source == *topic) {
             session.timer.repeat(|now| loader.step(session, now)).await?;
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Reads the [`Facts`] that a plan depends on. Nothing here writes to the cluster.
 
+mod coverage;
 mod encodings;
 mod input_partitioning;
 mod input_samples;
@@ -140,6 +141,10 @@ impl<'a> Inspector<'a> {
             Unknown::InputSamples => facts.input_samples = Some(input_samples::take(session, &topology).await?),
             Unknown::Unconvertible => {
                 facts.unconvertible = Some(encodings::find_unconvertible(session, &topology).await?)
+            }
+            Unknown::WholeSince => {
+                let stored = facts.manifest.as_ref().and_then(StoredManifest::get);
+                facts.whole_since = Some(coverage::measure(session, &topology, self.warm_start, stored).await?);
             }
             Unknown::Histories => facts.histories = Some(self.warm_start.inspect(session).await?),
         }

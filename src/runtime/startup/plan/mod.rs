@@ -12,7 +12,7 @@ mod returning;
 mod review;
 mod risks;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 pub(super) use actions::Action;
 pub use report::DeploymentPlan;
@@ -22,7 +22,10 @@ use super::facts::{Facts, Known, Unknown};
 use crate::{
     cluster::{TopologyDescription, derivation::declare_existing},
     config::StreamsConfig,
-    dsl::{engine::Topology, topology::manifest::Manifest},
+    dsl::{
+        engine::Topology,
+        topology::{changes::feature_sources, manifest::Manifest},
+    },
     error::{Error, ErrorKind},
     runtime::{
         connect::ConnectorSetup,
@@ -61,6 +64,8 @@ pub(super) struct Plan {
     pub(super) reads_compact_offsets: bool,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
+    /// See `Manifest::whole_since`.
+    pub(super) whole_since: BTreeMap<String, i64>,
     /// The accepted changes.
     pub(super) changes: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -79,6 +84,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         assumes_no_other_version: false,
         reads_compact_offsets: false,
         generation: 0,
+        whole_since: BTreeMap::new(),
         changes: Vec::new(),
         warnings: Vec::new(),
         migrations: Vec::new(),
@@ -138,6 +144,14 @@ impl Plan {
             ErrorKind::TopologyChanged => all.after("the deployment is rejected"),
             _ => all,
         })
+    }
+
+    /// Whether it loads a history for rolling features. Only a further plan can record where that begins.
+    pub(super) fn loads_features(&self) -> bool {
+        let feeds = |topic: &str| feature_sources(&self.topology).any(|(_, source)| **source.name() == *topic);
+        self.actions
+            .iter()
+            .any(|action| matches!(action, Action::LoadHistory(topic) if feeds(topic)))
     }
 
     /// Reports a possible wrong result. It rejects an exact topology, and is a warning otherwise.

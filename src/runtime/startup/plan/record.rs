@@ -6,7 +6,7 @@ use crate::{
     error::ErrorKind,
     runtime::{
         io::manifests::{StoredManifest, UnrecordedManifest},
-        startup::facts::{Known, has_processed},
+        startup::facts::{Known, Unknown, has_processed},
     },
     task::CommittedMetadata,
 };
@@ -15,9 +15,15 @@ use crate::{
 pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
     (plan.generation, plan.reads_compact_offsets) = (old.generation, old.reads_compact_offsets);
+    let found = facts.whole_since.clone().ok_or(Unknown::WholeSince)?;
+    plan.whole_since = found.times;
+    plan.warnings.extend(found.losses);
+    plan.changes.extend(found.beginnings);
     let is_stateless = new.internal_topics().is_empty() && new.stores.is_empty() && new.history.is_empty();
     let may_be_rejected = match review.stored {
-        StoredManifest::Manifest(stored) if stored.agrees_with(new) => return Ok(()),
+        StoredManifest::Manifest(stored) if stored.agrees_with(new) && stored.whole_since == plan.whole_since => {
+            return Ok(());
+        }
         // Record a change that rules out a rolling upgrade immediately. Otherwise the next instance of this version
         // would compare itself with the old manifest, and wait for this instance to leave.
         StoredManifest::Manifest(_) => review.has_other_topics() && review.non_rolling_change().is_none(),
@@ -34,6 +40,7 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     };
     let (mut manifest, mut retired) = (cx.manifest.clone(), old.retired.clone());
     manifest.generation = old.generation.saturating_add(1);
+    manifest.whole_since = plan.whole_since.clone();
     manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
     for (name, store) in old.stores.clone() {
         if store.changelog.is_some() && !new.stores.contains_key(&name) {

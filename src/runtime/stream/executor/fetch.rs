@@ -8,7 +8,7 @@ use crate::{
         self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition,
         codes::UNKNOWN_TOPIC_OR_PARTITION,
     },
-    dsl::engine::repeats,
+    dsl::{engine::repeats, topology::changes::mark_gap},
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
@@ -126,7 +126,11 @@ fn handle_offset_out_of_range(
         && let Ok(bounds) = consumer.bounds(partition)
         && bounds.is_none_or(|(first, end)| !(first..=end).contains(&position))
     {
-        return task.out_of_range(input, bounds, has_state(&cx.topology));
+        task.out_of_range(input, bounds, has_state(&cx.topology))?;
+        if let Some(source) = task.source_of(input).filter(|_| !task.logs.wants_reopening) {
+            mark_gap(&cx.topology, task.graph(), source);
+        }
+        return Ok(());
     }
     let place = format!("{}-{}", partition.topic, partition.partition);
     if let Some(left_out) = log_throttle::left_out(&format!("{place} {error}")) {

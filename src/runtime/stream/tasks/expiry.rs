@@ -17,11 +17,12 @@ use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TopicPartition},
+    dsl::{engine::Marks, topology::changes::limit_completeness},
     runtime::{
         restore::identity::has_state,
         stream::context::{BACKOFF, ThreadContext},
     },
-    task::{Lineage, LogId, LogPosition, Task},
+    task::{CommittedMetadata, Lineage, LogId, LogPosition, Task},
 };
 
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(60);
@@ -40,6 +41,8 @@ pub(super) struct OffsetExpiry {
     missing: BTreeSet<TopicPartition>,
     /// The result of the last probe.
     pub(super) offsets: Vec<OffsetToCommit>,
+    /// The entries of `offsets` that report skipped input.
+    pub(super) gaps: Vec<(String, i64)>,
     /// Whether the coverage is known. No task is opened until it is.
     pub(super) has_coverage: bool,
 }
@@ -60,6 +63,7 @@ impl OffsetExpiry {
             recommit_at: now.elapsed + RECOMMIT_INTERVAL,
             missing: BTreeSet::new(),
             offsets: Vec::new(),
+            gaps: Vec::new(),
         }
     }
 
@@ -166,6 +170,16 @@ impl TaskManager {
         let expiry = &mut self.expiry;
         expiry.has_coverage = true;
         expiry.offsets = offsets.to_vec();
+        let entries = offsets
+            .iter()
+            .flat_map(|o| CommittedMetadata::decode(&o.metadata).processors);
+        let gaps = Vec::from_iter(entries.filter(|(name, _)| Marks::is_gap(name)));
+        if gaps != expiry.gaps {
+            for task in self.slots.values().filter_map(Slot::running) {
+                limit_completeness(&self.cx.topology, task.graph(), &self.cx.whole_since, &gaps);
+            }
+            expiry.gaps = gaps;
+        }
         if expiry.update_coverage(offsets) {
             expiry.probe_soon(now);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {

@@ -14,7 +14,10 @@ use crate::{
         ClusterError, ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TopicPartition,
         codes::UNSTABLE_OFFSET_COMMIT,
     },
-    dsl::engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
+    dsl::{
+        engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
+        topology::changes::limit_completeness,
+    },
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
     runtime::{
@@ -255,6 +258,7 @@ impl TaskManager {
         })?;
         task.adopt(opened.checked_logs.logs, opened.checked_logs.sources);
         task.logs.coverage = self.expiry.coverage().logs;
+        limit_completeness(&self.cx.topology, task.graph(), &self.cx.whole_since, &self.expiry.gaps);
         apply_settings(&mut task, &self.cx, now)?;
         task.start_timers(&collector);
         task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);

@@ -44,6 +44,10 @@ pub struct Manifest {
     /// The `Consumed::history_before` time of each source topic that has a warm start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub history: BTreeMap<String, i64>,
+    /// For a source of rolling features, the event time from which the application has all its records. A source without
+    /// an entry has always been whole. Start-up finds these times, so they are not compared.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub whole_since: BTreeMap<String, i64>,
     /// Removed stores whose changelogs still exist.
     pub retired: BTreeMap<String, Retired>,
     /// The text of `Topology::describe`, in an exported manifest.
