@@ -7,7 +7,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Builder, Hazard, Risk, SinkTarget, TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind, async_settings, descendants, reachable_from, topic_readers, topics_read},
+    node::{
+        Node, NodeKind, Role, ancestors, async_settings, descendants, reachable_from, store_owner, topic_readers,
+        topics_read,
+    },
 };
 
 const DROPPED_HISTORY_WARNING: &str =
@@ -93,18 +96,11 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         .iter()
         .flat_map(|source| reachable_from(nodes, *source))
         .collect();
+    let hazard = |n: usize, text| Hazard::new(&nodes[n].name, text).unless_accepted(Risk::MissingHistory);
     let joins = skipping
         .iter()
-        .filter(|n| history.versioned_joins.contains(&nodes[**n].name));
-    let hazard = |n: usize, text| Hazard::new(&nodes[n].name, text).unless_accepted(Risk::MissingHistory);
-    let mut hazards: Vec<Hazard> = joins
-        .map(|n| {
-            hazard(
-                *n,
-                format!("{} {DROPPED_HISTORY_WARNING}", writer.name_with_location(*n)),
-            )
-        })
-        .collect();
+        .filter_map(|n| Some(hazard(*n, join_warning(writer, *n, &skipping)?)));
+    let mut hazards: Vec<Hazard> = joins.collect();
     skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
     hazards.extend(
         skipping
@@ -132,6 +128,34 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
     for (name, message) in violations {
         writer.violation(&name, message);
     }
+}
+
+/// Returns a warning if the operator at `index` joins its history with a side that is not among the nodes `with_history`.
+fn join_warning(writer: &TopologyWriter, index: usize, with_history: &BTreeSet<usize>) -> Option<String> {
+    let (nodes, own) = (&writer.nodes, &writer.nodes[index]);
+    if writer.history.versioned_joins.contains(&own.name) {
+        return Some(format!(
+            "{} {DROPPED_HISTORY_WARNING}",
+            writer.name_with_location(index)
+        ));
+    }
+    let lacks_history = |owner: &usize| {
+        // The parts of a cogroup only add to their store, and a global table is loaded first.
+        let is_cogroup = own.stores == nodes[*owner].stores && own.children == nodes[*owner].children;
+        let is_global = ancestors(nodes, *owner).iter().any(|n| nodes[*n].is_global_source());
+        !with_history.contains(owner) && !is_cogroup && !is_global && own.role != Role::Requests
+    };
+    let other = own
+        .stores
+        .iter()
+        .filter_map(|store| store_owner(nodes, store))
+        .find(lacks_history)?;
+    Some(format!(
+        "{} joins history with {}, which has none, so records from before the start of that topic find no match; read that \
+         topic with history_before too",
+        writer.name_with_location(index),
+        writer.name_with_location(other)
+    ))
 }
 
 /// The operator at `index` skips history. Returns a warning if a downstream store therefore misses the history.
