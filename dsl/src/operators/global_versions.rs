@@ -28,7 +28,8 @@ impl StreamsBuilder {
     ///
     /// A version takes effect `lead_time` (at least 1 s) after its Kafka timestamp, or at its
     /// [`event_time`](Consumed::event_time) if that is later. The lead time lets all instances read the version before
-    /// it applies. A stream record waits if a version for its timestamp may still be unread.
+    /// it applies. A stream record waits if a version for its timestamp may still be unread. A tombstone also withdraws
+    /// the versions of its key that would take effect after it.
     ///
     /// The topic needs `cleanup.policy=delete`, `retention.ms=-1` and `message.timestamp.type=LogAppendTime`, and the
     /// clock of an instance must not be ahead of the brokers' by half the lead time.
@@ -103,28 +104,35 @@ impl StreamsBuilder {
         (store.spec.backend, store.default_backend) = (StoreBackend::InMemory, false);
         (store.lead_ms, table.planned.plan.versioned) = (Some(lead_ms), true);
         let inner = table.make_source;
-        table.make_source = Arc::new(EffectiveTimeSource { inner, lead_ms });
+        table.make_source = Arc::new(EffectiveTimeSource {
+            inner: (inner, table.store.clone()),
+            lead_ms,
+        });
         table.into_global(&mut builder, &consumed, &materialized)
     }
 }
 
-/// A source, or its factory, that gives each record the time at which it takes effect.
+/// A source, or its factory with the name of the store, that gives each record the time at which it takes effect.
 struct EffectiveTimeSource<S> {
     inner: S,
     lead_ms: i64,
 }
 
-impl SourceFactory for EffectiveTimeSource<Arc<dyn SourceFactory>> {
+impl SourceFactory for EffectiveTimeSource<(Arc<dyn SourceFactory>, Arc<str>)> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
         scope.context().versions.are_used.set(true);
+        let (factory, store) = &self.inner;
+        if let Some(store) = scope.context().state().versioned(store) {
+            store.withdraw_later_versions();
+        }
         Ok(Rc::new(EffectiveTimeSource {
-            inner: self.inner.instantiate(scope)?,
+            inner: factory.instantiate(scope)?,
             lead_ms: self.lead_ms,
         }))
     }
 
     fn errors(&self) -> Option<&crate::engine::SourceErrors> {
-        self.inner.errors()
+        self.inner.0.errors()
     }
 }
 

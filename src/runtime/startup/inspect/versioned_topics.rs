@@ -1,7 +1,7 @@
 //! Checks that the topics of versioned global tables keep every version, with the broker's time.
 
 use crate::{
-    cluster::{self, Admin},
+    cluster::{self, Admin, Isolation},
     dsl::engine::Topology,
     runtime::REQUEST_TIMEOUT,
 };
@@ -22,7 +22,7 @@ const REQUIRED_TOPIC_CONFIGS: [(&str, &str, &str); 4] = [
     ),
 ];
 
-/// Describes the unsuitable topic configs. Only an exact topology fails if the request does.
+/// Describes the unsuitable topic configs, and the versions that are already lost. Only an exact topology fails if the request does.
 pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) -> cluster::Result<Vec<String>> {
     let topics = Vec::from_iter(
         topology
@@ -47,5 +47,22 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
             }
         }
     }
+    let is_exact = topology.event_time().is_exact();
+    if topology.refuses_missing_history() || !is_exact {
+        found.extend(deleted_versions(admin, &topics).or_else(|error| if is_exact { Err(error) } else { Ok(None) })?);
+    }
     Ok(found)
+}
+
+fn deleted_versions(admin: &mut dyn Admin, topics: &[String]) -> cluster::Result<Option<String>> {
+    let partitions = admin.partitions(topics, REQUEST_TIMEOUT)?;
+    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
+    let shortened = partitions.iter().zip(bounds).find(|(_, (first, _))| *first > 0);
+    Ok(shortened.map(|(at, (first, _))| {
+        format!(
+            "{}: the versions before offset {first} of partition {} have been deleted, and one may still be in force; write \
+             those in force again, and confirm that with builder.accept(Risk::MissingHistory) in an exact topology",
+            at.topic, at.partition
+        )
+    }))
 }

@@ -84,6 +84,7 @@ pub struct VersionedStore {
     reclaimed: RefCell<ReclaimProgress>,
     row: Cell<Vec<u8>>,
     keeps_tombstones: Cell<bool>,
+    withdraws_later_versions: Cell<bool>,
 }
 
 /// The progress of reclaiming deletion markers. Discarding uncommitted writes brings markers back, so it is then reset.
@@ -104,6 +105,7 @@ impl VersionedStore {
             reclaimed: RefCell::default(),
             row: Cell::default(),
             keeps_tombstones: Cell::new(false),
+            withdraws_later_versions: Cell::new(false),
         }
     }
 
@@ -124,6 +126,12 @@ impl VersionedStore {
         self.keeps_tombstones.set(true);
     }
 
+    /// Makes a tombstone also remove the later versions of its key. That is not logged, so the store must have no changelog.
+    #[doc(hidden)]
+    pub fn withdraw_later_versions(&self) {
+        self.withdraws_later_versions.set(true);
+    }
+
     /// Whether a time is before the history retention.
     #[doc(hidden)]
     pub fn has_expired(&self, timestamp: i64) -> bool {
@@ -136,6 +144,10 @@ impl VersionedStore {
     /// # Errors
     /// Propagates errors from the database and the changelog.
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<i64> {
+        if value.is_none() && self.withdraws_later_versions.get() {
+            self.core.check_writable()?;
+            self.with_rows(|rows| rows.remove_after(key, timestamp))?;
+        }
         // The first tombstone removes the version, and the second stays. Both are logged, so restoration needs no setting.
         if value.is_none()
             && self.keeps_tombstones.get()

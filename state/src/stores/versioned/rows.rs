@@ -147,6 +147,22 @@ impl Rows<'_> {
         Ok(true)
     }
 
+    /// Removes the versions that start after `time`.
+    pub(super) fn remove_after(&mut self, key: &[u8], time: i64) -> Result<()> {
+        let mut row = Vec::new();
+        while let Some(from) = self
+            .newest(key, &mut row)?
+            .map(|newest| newest.from)
+            .filter(|from| *from > time)
+        {
+            let before = superseded_key(self.retention.segment(from), key, from);
+            let found = self.table.get(self.database, &before, &mut row)?.is_some();
+            self.table.put(&newest_key(key), found.then_some(&*row), -1);
+            self.table.put(&before, None, -1);
+        }
+        Ok(())
+    }
+
     fn supersede(&mut self, key: &[u8], to: i64, row: &[u8]) {
         let row_key = superseded_key(self.retention.segment(to), key, to);
         self.table.put_cold(&row_key, row);
