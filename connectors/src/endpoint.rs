@@ -10,7 +10,7 @@ use url::{Host, Url};
 
 use crate::tls::TlsFiles;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The URL syntax of one external system.
 pub(crate) struct UrlFormat {
@@ -151,8 +151,16 @@ impl Server {
         &self,
         attempt: impl Future<Output = Result<T, ConnectError>>,
     ) -> Result<T, ConnectError> {
-        let result = tokio::time::timeout(CONNECT_TIMEOUT, attempt).await;
-        result.map_err(|_| ConnectError::unavailable(format!("{self} did not respond within {CONNECT_TIMEOUT:?}")))?
+        self.connect_within(CONNECT_TIMEOUT, attempt).await
+    }
+
+    pub(crate) async fn connect_within<T>(
+        &self,
+        limit: Duration,
+        attempt: impl Future<Output = Result<T, ConnectError>>,
+    ) -> Result<T, ConnectError> {
+        let result = tokio::time::timeout(limit, attempt).await;
+        result.map_err(|_| ConnectError::unavailable(format!("{self} did not respond within {limit:?}")))?
     }
 }
 

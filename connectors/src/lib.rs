@@ -24,7 +24,7 @@ mod redis;
 mod socket;
 #[cfg(feature = "sqs")]
 mod sqs;
-#[cfg(any(feature = "postgres", feature = "redis"))]
+#[cfg(feature = "redis")]
 mod task;
 #[cfg(feature = "endpoint")]
 mod tls;

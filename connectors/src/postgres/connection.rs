@@ -2,58 +2,110 @@
 
 use std::{error::Error as _, fmt::Write, io, time::Duration};
 
-use millstream::connect::ConnectError;
+use millstream::connect::{ConnectError, ConnectErrorKind};
 use rustls::ClientConfig;
-use tokio_postgres::config::{ChannelBinding, SslMode};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::config::SslMode;
 use tokio_postgres::error::DbError;
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Config, Error, NoTls, Row};
+use tokio_postgres::{Client, Config, Error, NoTls, Row, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::endpoint::{Endpoint, Server, UrlFormat};
-use crate::task::ConnectionTask;
-use crate::tls::{TlsFiles, is_tls_failure};
+use super::url;
+use crate::endpoint::{Endpoint, Server};
+use crate::tls::is_tls_failure;
 
-/// Both schemes allow TLS. The URL's parameters decide whether it is used.
-pub(super) const URL_FORMAT: UrlFormat = UrlFormat {
-    system: "PostgreSQL",
-    schemes: &[("postgres", 5432, true), ("postgresql", 5432, true)],
-    variables: ["PGUSER", "PGPASSWORD"],
-    parameters: &["application_name", "channel_binding", "options", "sslmode"],
-};
-/// The TCP keepalive interval, which detects a dead host. Statements have no timeout, because they may wait for a lock.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+/// How long a dropped connection tries to cancel its statement, before it closes its socket.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
+/// PgBouncer reports all its errors as 08P01. These texts tell a wrong setting from an outage.
+const POOLER_REJECTIONS: [&str; 7] = [
+    "authentication failed",
+    "does not exist",
+    "login rejected",
+    "no such database",
+    "no such user",
+    "SSL required",
+    "unsupported startup parameter",
+];
 
+/// Cancels its running statement when dropped. A server that waits for a lock would not notice the closed socket.
 pub(super) struct Connection {
-    pub(super) client: Client,
+    client: Client,
     endpoint: Endpoint,
-    _task: ConnectionTask,
+    _in_use: oneshot::Sender<()>,
 }
 
 impl Connection {
-    pub(super) async fn open(server: &Server) -> Result<Self, ConnectError> {
+    /// Connects to the first server that is available.
+    pub(super) async fn open(servers: &[Server]) -> Result<Self, ConnectError> {
+        // A mistyped standby must fail now, not at a failover.
+        servers.iter().try_for_each(|server| server.endpoint().map(drop))?;
+        let mut failures = Vec::new();
+        for server in servers {
+            match Self::open_host(server, servers.len() == 1).await {
+                Err(error) if error.kind() == ConnectErrorKind::Unavailable => failures.push(error.to_string()),
+                result => return result,
+            }
+        }
+        Err(ConnectError::unavailable(failures.join("; ")))
+    }
+
+    async fn open_host(server: &Server, is_only_host: bool) -> Result<Self, ConnectError> {
         let endpoint = server.endpoint()?;
         let invalid = |reason| ConnectError::fatal(format!("{endpoint}: {reason}"));
-        let (mut config, tls) = (config(endpoint).map_err(invalid)?, tls(endpoint).map_err(invalid)?);
+        let mut config = url::config(endpoint, is_only_host).map_err(invalid)?;
+        let (tls, limit) = (
+            url::tls(endpoint).map_err(invalid)?,
+            url::connect_timeout(endpoint).map_err(invalid)?,
+        );
         let attempt = async {
-            let opened = match tls {
+            match tls {
                 Some(files) => {
                     let tls = MakeRustlsConnect::new(ClientConfig::clone(&*files.client_config()?));
-                    let opened = config.ssl_mode(SslMode::Require).connect(tls).await;
-                    opened.map(|(client, connection)| (client, ConnectionTask::spawn(connection)))
+                    Self::log_in(endpoint, config.ssl_mode(SslMode::Require), tls).await
                 }
-                None => {
-                    let opened = config.ssl_mode(SslMode::Disable).connect(NoTls).await;
-                    opened.map(|(client, connection)| (client, ConnectionTask::spawn(connection)))
-                }
-            };
-            opened.map_err(|error| classify(endpoint, &error))
+                None => Self::log_in(endpoint, config.ssl_mode(SslMode::Disable), NoTls).await,
+            }
         };
-        let (client, _task) = server.connect(attempt).await?;
+        server.connect_within(limit, attempt).await
+    }
+
+    async fn log_in<T>(endpoint: &Endpoint, config: &Config, tls: T) -> Result<Self, ConnectError>
+    where
+        T: MakeTlsConnect<Socket> + Clone + Send + 'static,
+        T::Stream: Send,
+        T::TlsConnect: Send,
+        <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+    {
+        let (client, driver) = config
+            .connect(tls.clone())
+            .await
+            .map_err(|error| classify(endpoint, &error))?;
+        let (token, (_in_use, dropped)) = (client.cancel_token(), oneshot::channel::<()>());
+        // The server ignores a cancel request that overtakes its statement, so it is repeated.
+        let cancel = async move {
+            for delay_ms in [10, 100, 1000, 3000] {
+                sleep(Duration::from_millis(delay_ms)).await;
+                let _ = token.cancel_query(tls.clone()).await;
+            }
+        };
+        tokio::spawn(async move {
+            let abandoned = async move {
+                let _ = dropped.await;
+                timeout(CANCEL_TIMEOUT, cancel).await
+            };
+            // Without its client, the driver ends as soon as no response is pending.
+            tokio::select! {
+                _ = driver => {}
+                _ = abandoned => {}
+            }
+        });
         Ok(Self {
             client,
             endpoint: endpoint.clone(),
-            _task,
+            _in_use,
         })
     }
 
@@ -85,46 +137,6 @@ impl Connection {
     }
 }
 
-fn config(endpoint: &Endpoint) -> Result<Config, &'static str> {
-    let mut config = Config::new();
-    config.host(&endpoint.host).port(endpoint.port);
-    config.user(endpoint.user.as_ref().ok_or("set the user in the URL or in PGUSER")?);
-    config.application_name(endpoint.parameter("application_name").unwrap_or("millstream"));
-    config.keepalives_idle(KEEPALIVE).keepalives_interval(KEEPALIVE);
-    config.tcp_user_timeout(KEEPALIVE * 6);
-    if let Some(password) = &endpoint.password {
-        config.password(password);
-    }
-    if !endpoint.path.is_empty() {
-        config.dbname(&endpoint.path);
-    }
-    if let Some(options) = endpoint.parameter("options") {
-        config.options(options);
-    }
-    config.channel_binding(match endpoint.parameter("channel_binding") {
-        None | Some("prefer") => ChannelBinding::Prefer,
-        Some("require") => ChannelBinding::Require,
-        Some("disable") => ChannelBinding::Disable,
-        Some(_) => return Err("`channel_binding` must be require, prefer or disable"),
-    });
-    Ok(config)
-}
-
-fn tls(endpoint: &Endpoint) -> Result<Option<TlsFiles>, &'static str> {
-    let mut files = endpoint.tls.clone().unwrap_or_default();
-    let has_files = files != TlsFiles::default();
-    // As in libpq, `sslrootcert=system` is not a file name. It selects the system's CA certificates.
-    files.ca.take_if(|path| path.as_os_str() == "system");
-    let variable = std::env::var("PGSSLMODE").ok().filter(|mode| !mode.is_empty());
-    match endpoint.parameter("sslmode").or(variable.as_deref()) {
-        None => Ok(has_files.then_some(files)),
-        Some("require" | "verify-ca" | "verify-full") => Ok(Some(files)),
-        Some("disable") if has_files => Err("the URL names certificate files, but `sslmode` is disable"),
-        Some("disable") => Ok(None),
-        Some(_) => Err("`sslmode` or PGSSLMODE must be disable, require, verify-ca or verify-full"),
-    }
-}
-
 fn classify(endpoint: &Endpoint, error: &Error) -> ConnectError {
     let Some(response) = error.as_db_error() else {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
@@ -138,10 +150,15 @@ fn classify(endpoint: &Endpoint, error: &Error) -> ConnectError {
     let message = || format!("{endpoint}: {} (SQLSTATE {code})", response.message());
     match code.get(..2).unwrap_or_default() {
         "21" | "22" | "23" | "44" | "54" | "P0" => ConnectError::rejected(rejection(response)),
+        _ if code == "08P01" && POOLER_REJECTIONS.iter().any(|text| response.message().contains(text)) => {
+            ConnectError::fatal(message())
+        }
         // Connections, read-only or timed-out transactions, conflicts, resources, shutdowns and the disk.
         "08" | "25" | "40" | "53" | "57" | "58" => ConnectError::unavailable(message()),
-        // A lock timeout, or a column that was dropped since the table was described.
-        _ if code == "55P03" || code == "42703" && response.where_().is_none() => ConnectError::unavailable(message()),
+        // After a lock timeout, the connection is still usable.
+        _ if code == "55P03" => ConnectError::full(message()),
+        // A column that was dropped since the table was described.
+        _ if code == "42703" && response.where_().is_none() => ConnectError::unavailable(message()),
         _ => ConnectError::fatal(message()),
     }
 }

@@ -3,12 +3,12 @@
 mod changes;
 mod connection;
 mod table;
+mod url;
 mod writer;
 
 use millstream::connect::{ConnectError, Sink, SinkPartition, SinkWriter};
 use millstream::prelude::async_trait;
 
-use self::connection::URL_FORMAT;
 use self::writer::Writer;
 use crate::endpoint::Server;
 
@@ -18,14 +18,15 @@ use crate::endpoint::Server;
 /// fields set the columns of the same names. A column without a field keeps its value, or gets its default in a new row.
 ///
 /// The URL is `postgres://user:password@host:5432/database`. Without credentials in it, they are read from `PGUSER` and
-/// `PGPASSWORD`. `sslmode=require` or a certificate file turns TLS on, which always verifies the server.
+/// `PGPASSWORD`. `sslmode=require` or a certificate file turns TLS on, which always verifies the server. Of several hosts,
+/// separated by commas, the sink uses the first that accepts writes.
 ///
 /// Each record is applied once: a transaction writes a batch together with its offset, in the table `millstream_offsets`
 /// of the same schema. The sink creates that table if it is missing.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Postgres {
-    server: Server,
+    servers: Vec<Server>,
     table: String,
     key_format: KeyFormat,
     ignores_unknown_fields: bool,
@@ -42,7 +43,7 @@ impl Postgres {
     /// Writes to an existing table with a primary key. The name follows the rules of SQL, as in `shop."Orders"`.
     pub fn table(url: impl AsRef<str>, name: impl Into<String>) -> Self {
         Self {
-            server: Server::new(url.as_ref(), &URL_FORMAT),
+            servers: url::servers(url.as_ref()),
             table: name.into(),
             key_format: KeyFormat::Text,
             ignores_unknown_fields: false,
@@ -71,11 +72,16 @@ impl Postgres {
 #[async_trait]
 impl Sink for Postgres {
     fn describe(&self) -> String {
-        format!("PostgreSQL table {} at {}", self.table, self.server)
+        let servers = Vec::from_iter(self.servers.iter().map(Server::to_string));
+        format!("PostgreSQL table {} at {}", self.table, servers.join(" or "))
     }
 
     fn keeps_last_value(&self) -> bool {
         true
+    }
+
+    fn max_connections(&self) -> usize {
+        4
     }
 
     async fn check(&self) -> Result<(), ConnectError> {

@@ -9,8 +9,6 @@ use tokio_postgres::Row;
 
 use super::connection::Connection;
 
-const TABLE_QUERY: &str = "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname)
-    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 /// Lists the key columns and the other writable columns. The key is read from the constraint, because `indkey` also
 /// lists the `INCLUDE` columns of the index.
 const COLUMNS_QUERY: &str = "SELECT attname::text, quote_ident(attname), format_type(atttypid, atttypmod), k.is_key,
@@ -20,6 +18,15 @@ const COLUMNS_QUERY: &str = "SELECT attname::text, quote_ident(attname), format_
     WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped
         AND (k.is_key OR attgenerated = '' AND attidentity <> 'a')
     ORDER BY k.is_key DESC, attnum";
+
+/// Returns a subquery for a text that changes with the columns and the primary key of the table that `parameter` names.
+pub(super) fn fingerprint_sql(parameter: &str) -> String {
+    format!(
+        "(SELECT concat(array_agg((attname, atttypid, atttypmod, attgenerated, attidentity)::text ORDER BY attnum),
+            (SELECT conkey FROM pg_constraint WHERE conrelid = to_regclass({parameter}) AND contype = 'p'))
+        FROM pg_attribute WHERE attrelid = to_regclass({parameter}) AND attnum > 0)"
+    )
+}
 
 /// The conversion that a column needs. PostgreSQL cannot read `bytea` from a JSON array, or a timestamp from a number.
 #[derive(Clone, Copy, PartialEq)]
@@ -62,12 +69,19 @@ pub(super) struct Table {
     /// The columns, starting with those of the primary key.
     pub(super) columns: Vec<Column>,
     pub(super) key_length: usize,
+    /// The result of [`fingerprint_sql`]. It is read before the columns, so it is outdated whenever they are.
+    pub(super) fingerprint: String,
 }
 
 impl Table {
     pub(super) async fn describe(connection: &Connection, name: &str) -> Result<Self, ConnectError> {
         let failed = |error| connection.classify(&error);
-        let found = connection.query(TABLE_QUERY, &[Some(name)]).await?;
+        let sql = format!(
+            "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname), {}
+            FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)",
+            fingerprint_sql("$1")
+        );
+        let found = connection.query(&sql, &[Some(name)]).await?;
         let missing = || {
             connection.fatal(&format!(
                 "the table {name} does not exist; create it with a primary key"
@@ -89,6 +103,7 @@ impl Table {
         Ok(Self {
             quoted: table.try_get(0).map_err(failed)?,
             offsets: table.try_get(1).map_err(failed)?,
+            fingerprint: table.try_get(2).map_err(failed)?,
             columns,
             key_length,
         })
@@ -103,18 +118,20 @@ impl Table {
 
     pub(super) fn delete_sql(&self) -> String {
         let key: Vec<_> = (0..self.key_length).collect();
-        let condition = self.list(&key, " AND ", |index, column| {
-            format!("t.{} = r.c{index}", column.quoted)
-        });
         format!(
-            "DELETE FROM {} t USING {} WHERE {condition}",
+            "DELETE FROM {} t USING {} WHERE {}",
             self.quoted,
-            self.rows_sql(&key)
+            self.rows_sql(&key),
+            self.same_key_sql(&key)
         )
     }
 
-    /// Returns an upsert that writes only if `condition` holds. `columns` must start with the key columns.
-    pub(super) fn upsert_sql(&self, columns: &[usize], condition: &str) -> String {
+    /// Returns the items of a `WITH` clause that upsert the rows if `condition` holds. `columns` must start with the key
+    /// columns.
+    ///
+    /// PostgreSQL checks the constraints of a proposed row before it looks for a conflict. With `completes_rows`, the
+    /// proposal for an existing row therefore takes the other columns from that row, instead of their defaults.
+    pub(super) fn upsert_sql(&self, columns: &[usize], condition: &str, completes_rows: bool) -> String {
         let names = |columns: &[usize]| self.list(columns, ", ", |_, column| column.quoted.clone());
         let (key, others) = columns.split_at(self.key_length);
         let assignments = self.list(others, ", ", |_, column| format!("{0} = excluded.{0}", column.quoted));
@@ -122,14 +139,38 @@ impl Table {
             [] => "NOTHING".to_owned(),
             _ => format!("UPDATE SET {assignments}"),
         };
+        let (table, rows) = (&self.quoted, self.rows_sql(columns));
+        let insert = |columns: &[usize], source: &str| {
+            format!(
+                "INSERT INTO {table} AS t ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {source} ON CONFLICT ({}) DO {action}",
+                names(columns),
+                self.list(columns, ", ", |index, _| format!("c{index}")),
+                names(key)
+            )
+        };
+        if !completes_rows || columns.len() == self.columns.len() {
+            return format!("written AS ({})", insert(columns, &format!("{rows} WHERE {condition}")));
+        }
+        let missing = Vec::from_iter((0..self.columns.len()).filter(|index| !columns.contains(index)));
+        // Without the row lock, a concurrently deleted row would return with its old values.
         format!(
-            "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT * FROM {} WHERE {condition}
-            ON CONFLICT ({}) DO {action}",
-            self.quoted,
-            names(columns),
-            self.rows_sql(columns),
-            names(key)
+            "proposed AS (SELECT * FROM {rows} LEFT JOIN LATERAL (
+                SELECT true AS found, {} FROM {table} t WHERE {} FOR NO KEY UPDATE) e ON true WHERE {condition}),
+            updated AS ({}), inserted AS ({})",
+            self.list(&missing, ", ", |index, column| format!(
+                "t.{} AS c{index}",
+                column.quoted
+            )),
+            self.same_key_sql(key),
+            insert(&[columns, &missing[..]].concat(), "proposed WHERE found"),
+            insert(columns, "proposed WHERE found IS NULL")
         )
+    }
+
+    fn same_key_sql(&self, key: &[usize]) -> String {
+        self.list(key, " AND ", |index, column| {
+            format!("t.{} = r.c{index}", column.quoted)
+        })
     }
 
     fn list(&self, columns: &[usize], separator: &str, item: impl Fn(usize, &Column) -> String) -> String {

@@ -2,20 +2,27 @@
 
 use millstream::connect::{ConnectError, ConnectErrorKind, SinkPartition, SinkRecord, SinkWriter};
 use millstream::prelude::async_trait;
+use tokio_postgres::Row;
 
 use super::changes::Changes;
 use super::connection::Connection;
-use super::table::Table;
+use super::table::{Table, fingerprint_sql};
 use super::{KeyFormat, Postgres};
 
 /// Begins a transaction with an idle timeout. Without it, a writer that stalls inside the transaction would keep its
 /// lock on the offset row, and block the writer that takes over the partition.
 const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '30s'";
+/// Limits the wait for a lock, unless the user has. It ends before the runtime would abandon the write, and also if this
+/// process dies.
+const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '30s';";
 
 pub(super) struct Writer {
     connection: Connection,
+    has_lock_timeout: bool,
     sink: Postgres,
     table: Table,
+    /// Whether the table has needed the slower form of [`Table::upsert_sql`].
+    completes_rows: bool,
     partition: SinkPartition,
     /// The topic ID and the offset in the partition's row when this writer last saw it.
     stored: Option<(String, i64)>,
@@ -23,51 +30,67 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn open(sink: &Postgres, partition: &SinkPartition) -> Result<Self, ConnectError> {
-        let connection = Connection::open(&sink.server).await?;
-        let table = Table::describe(&connection, &sink.table).await?;
-        if sink.key_format == KeyFormat::Integer && table.key_length > 1 {
-            let reason = format!("`integer_key` needs a primary key of one column in {}", table.quoted);
-            return Err(connection.fatal(&reason));
-        }
+        let connection = Connection::open(&sink.servers).await?;
+        let table = describe(&connection, sink).await?;
         create_offsets_table(&connection, &table.offsets).await?;
-        let sql = format!("SELECT topic_id, next_offset FROM {} WHERE name = $1", table.offsets);
-        let rows = connection.query(&sql, &[Some(&partition.name)]).await?;
-        let stored: Option<Result<_, tokio_postgres::Error>> =
-            rows.first().map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
-        Ok(Self {
-            stored: stored.transpose().map_err(|error| connection.classify(&error))?,
+        let unlimited = connection
+            .query("SELECT 1 WHERE current_setting('lock_timeout') = '0'", &[])
+            .await?;
+        let mut writer = Self {
             connection,
+            has_lock_timeout: unlimited.is_empty(),
             sink: sink.clone(),
             table,
-            partition: partition.clone(),
-        })
+            completes_rows: false,
+            partition: SinkPartition::default(),
+            stored: None,
+        };
+        writer.reopen(partition).await?;
+        Ok(writer)
     }
 
     /// Lets the server plan each statement, which checks the user's permissions and the primary key.
     pub(super) async fn check(&self) -> Result<(), ConnectError> {
         let columns: Vec<_> = (0..self.table.columns.len()).collect();
-        for sql in [self.table.upsert_sql(&columns, "true"), self.table.delete_sql()] {
+        for sql in [self.upsert_statement(&columns), self.table.delete_sql()] {
             self.connection.query(&format!("EXPLAIN {sql}"), &[Some("[]")]).await?;
         }
         let sql = format!("EXPLAIN {}", self.offset_statement());
-        self.connection.query(&sql, &[None; 6]).await.map(drop)
+        self.connection.query(&sql, &[None; 8]).await.map(drop)
     }
 
-    /// Returns the SQL that advances the offset. It yields a row only if no offset is stored, or if the stored topic
-    /// ID and offset equal `$5` and `$6`. The parameters start at `$2`, because `$1` is reserved for an upsert's rows.
-    fn offset_statement(&self) -> String {
+    /// Describes the table again, and returns whether it has changed.
+    async fn refresh_table(&mut self) -> Result<bool, ConnectError> {
+        let table = describe(&self.connection, &self.sink).await?;
+        Ok(std::mem::replace(&mut self.table, table) != self.table)
+    }
+
+    fn upsert_statement(&self, columns: &[usize]) -> String {
         format!(
-            "INSERT INTO {} AS o (name, topic_id, next_offset) VALUES ($2, $3, $4::bigint) ON CONFLICT (name)
-            DO UPDATE SET topic_id = excluded.topic_id, next_offset = excluded.next_offset
-            WHERE o.topic_id = $5 AND o.next_offset = $6::bigint RETURNING 1",
-            self.table.offsets
+            "WITH {} SELECT 1",
+            self.table.upsert_sql(columns, "true", self.completes_rows)
         )
     }
 
-    /// Runs a statement that contains the [offset statement](Self::offset_statement), and fails if this writer is
-    /// fenced. A writer is fenced if the stored offset is no longer the one that it last saw.
-    async fn advance_offset(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<(), ConnectError> {
+    /// Returns the SQL that advances the offset. It yields a row only if the table `$7` has the fingerprint `$8`, and if
+    /// no offset is stored or the stored topic ID and offset equal `$5` and `$6`. `$1` is reserved for an upsert's rows.
+    fn offset_statement(&self) -> String {
+        format!(
+            "INSERT INTO {} AS o (name, topic_id, next_offset) SELECT $2, $3, $4::bigint WHERE {} = $8 ON CONFLICT (name)
+            DO UPDATE SET topic_id = excluded.topic_id, next_offset = excluded.next_offset
+            WHERE o.topic_id = $5 AND o.next_offset = $6::bigint RETURNING 1",
+            self.table.offsets,
+            fingerprint_sql("$7")
+        )
+    }
+
+    /// Begins a transaction with a statement that contains the [offset statement](Self::offset_statement). Returns whether
+    /// the offset has advanced.
+    async fn begin(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<bool, ConnectError> {
         let SinkPartition { name, topic_id, .. } = &self.partition;
+        let Table {
+            quoted, fingerprint, ..
+        } = &self.table;
         let (next, expected) = (next_offset.to_string(), self.stored.as_ref().map(|s| s.1.to_string()));
         let expected_id = self.stored.as_ref().map(|stored| stored.0.as_str());
         let parameters = [
@@ -77,46 +100,61 @@ impl Writer {
             Some(&next),
             expected_id,
             expected.as_deref(),
+            Some(quoted),
+            Some(fingerprint),
         ];
-        if self.connection.query(sql, &parameters).await?.is_empty() {
-            return Err(ConnectError::unavailable(format!(
-                "another writer has changed the offset of {name} in {}, or it was deleted",
-                self.table.offsets
-            )));
-        }
-        Ok(())
+        let lock_timeout = if self.has_lock_timeout { "" } else { LOCK_TIMEOUT };
+        // Any write takes this lock. Taking it before the snapshot keeps the fingerprint valid until the commit.
+        let begin = format!("{BEGIN}; {lock_timeout} LOCK ONLY {quoted} IN ROW EXCLUSIVE MODE");
+        let (begun, advanced) = tokio::join!(self.connection.run(&begin), self.connection.query(sql, &parameters));
+        Ok(!begun.and(advanced)?.is_empty())
     }
 
-    async fn commit(&self, changes: &Changes, next_offset: i64) -> Result<(), ConnectError> {
+    /// Returns `false` and writes nothing if the table or the stored offset has changed.
+    async fn commit(&self, changes: &Changes, next_offset: i64) -> Result<bool, ConnectError> {
         let (connection, offset) = (&self.connection, self.offset_statement());
-        // The usual batch fits one statement, which saves three round trips.
+        // The usual batch fits one statement. Joined requests are sent in order, so it needs one round trip.
         if let Some((columns, rows)) = changes.upserts.first_key_value()
             && changes.upserts.len() == 1
             && changes.deletions.is_none()
         {
-            let upsert = self.table.upsert_sql(columns, "EXISTS (TABLE advanced)");
-            let sql = format!("WITH advanced AS ({offset}), written AS ({upsert}) TABLE advanced");
-            return self.advance_offset(&sql, Some(rows), next_offset).await;
+            let upsert = self
+                .table
+                .upsert_sql(columns, "EXISTS (TABLE advanced)", self.completes_rows);
+            let sql = format!("WITH advanced AS ({offset}), {upsert} TABLE advanced");
+            let (advanced, committed) =
+                tokio::join!(self.begin(&sql, Some(rows), next_offset), connection.run("COMMIT"));
+            return advanced.and_then(|advanced| committed.map(|()| advanced));
         }
-        connection.run(BEGIN).await?;
-        self.advance_offset(&offset, None, next_offset).await?;
+        if !self.begin(&offset, None, next_offset).await? {
+            return connection.run("ROLLBACK").await.map(|()| false);
+        }
         if let Some(keys) = &changes.deletions {
             connection.query(&self.table.delete_sql(), &[Some(keys)]).await?;
         }
         for (columns, rows) in &changes.upserts {
-            connection
-                .query(&self.table.upsert_sql(columns, "true"), &[Some(rows)])
-                .await?;
+            connection.query(&self.upsert_statement(columns), &[Some(rows)]).await?;
         }
-        connection.run("COMMIT").await
+        connection.run("COMMIT").await.map(|()| true)
     }
 
-    async fn try_write(&self, records: &[SinkRecord], next_offset: i64) -> Result<(), ConnectError> {
+    async fn try_write(&mut self, records: &[SinkRecord], next_offset: i64) -> Result<bool, ConnectError> {
         let changes = Changes::from_records(records, &self.table, &self.sink)
             .map_err(|reason| ConnectError::rejected(format!("PostgreSQL cannot store the record: {reason}")))?;
-        let Err(error) = self.commit(&changes, next_offset).await else {
-            return Ok(());
-        };
+        let mut result = self.commit(&changes, next_offset).await;
+        if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Rejected)
+            && !self.completes_rows
+            && changes
+                .upserts
+                .keys()
+                .any(|columns| columns.len() < self.table.columns.len())
+        {
+            self.connection.run("ROLLBACK").await?;
+            self.completes_rows = true;
+            result = self.commit(&changes, next_offset).await;
+            self.completes_rows = result.is_ok();
+        }
+        let Err(error) = result else { return result };
         let rolled_back = self.connection.run("ROLLBACK").await;
         if error.kind() != ConnectErrorKind::Rejected {
             return Err(error);
@@ -165,19 +203,57 @@ impl SinkWriter for Writer {
 
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
         let Some(last) = records.last() else { return Ok(()) };
-        let mut result = self.try_write(records, last.offset + 1).await;
-        if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Rejected) {
-            // The record may be meant for a column that was added or widened since the table was described.
-            let table = Table::describe(&self.connection, &self.sink.table).await?;
-            if table != self.table {
-                self.table = table;
-                result = self.try_write(records, last.offset + 1).await;
+        loop {
+            let error = match self.try_write(records, last.offset + 1).await {
+                Ok(true) => break,
+                Ok(false) => ConnectError::unavailable(format!(
+                    "another writer has changed the offset of {} in {}, or it was deleted",
+                    self.partition.name, self.table.offsets
+                )),
+                Err(error) if error.kind() == ConnectErrorKind::Unavailable => return Err(error),
+                Err(error) => error,
+            };
+            // Outdated columns can cause any of these errors.
+            if !self.refresh_table().await? {
+                return Err(error);
             }
         }
-        result?;
         self.stored = Some((self.partition.topic_id.clone(), last.offset + 1));
         Ok(())
     }
+
+    async fn reopen(&mut self, partition: &SinkPartition) -> Result<bool, ConnectError> {
+        let Table { offsets, quoted, .. } = &self.table;
+        let sql = format!(
+            "SELECT topic_id, next_offset, fingerprint FROM {} f (fingerprint) LEFT JOIN {offsets} ON name = $1",
+            fingerprint_sql("$2")
+        );
+        let rows = self
+            .connection
+            .query(&sql, &[Some(&partition.name), Some(quoted)])
+            .await?;
+        let parse = |row: &Row| -> Result<(Option<String>, Option<i64>, String), tokio_postgres::Error> {
+            Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
+        };
+        let row = rows.first().map(parse).transpose();
+        let (topic_id, offset, fingerprint) = row
+            .map_err(|error| self.connection.classify(&error))?
+            .unwrap_or_default();
+        (self.partition, self.stored) = (partition.clone(), topic_id.zip(offset));
+        if fingerprint != self.table.fingerprint {
+            self.refresh_table().await?;
+        }
+        Ok(true)
+    }
+}
+
+async fn describe(connection: &Connection, sink: &Postgres) -> Result<Table, ConnectError> {
+    let table = Table::describe(connection, &sink.table).await?;
+    if sink.key_format == KeyFormat::Integer && table.key_length > 1 {
+        let reason = format!("`integer_key` needs a primary key of one column in {}", table.quoted);
+        return Err(connection.fatal(&reason));
+    }
+    Ok(table)
 }
 
 async fn create_offsets_table(connection: &Connection, name: &str) -> Result<(), ConnectError> {
