@@ -107,6 +107,9 @@ pub struct Message {
     pub timestamp: Option<i64>,
     /// The headers or attributes. Numbers are decimal text.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
+    /// Whether the record is stored without the headers, because they only repeat the body. The functions for the key and
+    /// the time still see them.
+    pub omits_headers: bool,
     /// Why the adapter could not convert the message, which makes it invalid. The text must not quote the message.
     pub error: Option<String>,
 }

@@ -28,6 +28,17 @@ const TRANSIENT_ERROR_CODES: [&str; 8] = [
     "READONLY",
     "UNBLOCKED",
 ];
+/// The codes and the texts of errors that only a cluster returns.
+const CLUSTER_ERRORS: [&str; 6] = [
+    "ASK",
+    "CLUSTERDOWN",
+    "CROSSSLOT",
+    "MOVED",
+    "Can not run script on cluster",
+    "SELECT is not allowed in cluster",
+];
+/// Precedes the command's name in a `NOPERM` error that is not about a key.
+pub(super) const COMMAND_DENIED: &str = "no permissions to run the";
 
 pub(super) struct Connection {
     client: MultiplexedConnection,
@@ -39,16 +50,27 @@ impl Connection {
     /// Opens the socket itself, because the client's own TLS accepts only the process-wide crypto provider.
     pub(super) async fn open(server: &Server) -> Result<Self, ConnectError> {
         let endpoint = server.endpoint()?;
+        let database: u32 = match endpoint.path.as_str() {
+            "" => 0,
+            path => path
+                .parse()
+                .map_err(|_| ConnectError::fatal(format!("{endpoint}: the path must be the number of a database")))?,
+        };
         let attempt = async {
-            let (settings, socket) = (settings(endpoint)?, socket::connect(endpoint).await?);
+            let (settings, socket) = (settings(endpoint), socket::connect(endpoint).await?);
             let config = AsyncConnectionConfig::new().set_response_timeout(Some(RESPONSE_TIMEOUT));
             let opened = MultiplexedConnection::new_with_config(&settings, socket, config).await;
             let (client, driver) = opened.map_err(|error| classify(endpoint, &error))?;
-            Ok(Self {
+            let mut connection = Self {
                 client,
                 endpoint: endpoint.clone(),
                 _task: ConnectionTask::spawn(driver),
-            })
+            };
+            // The client's own `SELECT` loses the error code, so a busy server would look like a wrong setting.
+            if database != 0 {
+                connection.query::<()>(redis::cmd("SELECT").arg(database)).await?;
+            }
+            Ok(connection)
         };
         server.connect(attempt).await
     }
@@ -83,13 +105,8 @@ impl Connection {
     }
 }
 
-fn settings(endpoint: &Endpoint) -> Result<RedisConnectionInfo, ConnectError> {
+fn settings(endpoint: &Endpoint) -> RedisConnectionInfo {
     let mut settings = RedisConnectionInfo::default();
-    if !endpoint.path.is_empty() {
-        let database = endpoint.path.parse::<u32>();
-        let invalid = |_| ConnectError::fatal(format!("{endpoint}: the path must be the number of a database"));
-        settings = settings.set_db(database.map_err(invalid)?.into());
-    }
     if let Some(user) = &endpoint.user {
         // Without a password, the client would skip the login and act as the default user.
         settings = settings.set_username(user).set_password("");
@@ -97,7 +114,7 @@ fn settings(endpoint: &Endpoint) -> Result<RedisConnectionInfo, ConnectError> {
     if let Some(password) = &endpoint.password {
         settings = settings.set_password(password);
     }
-    Ok(settings)
+    settings
 }
 
 fn classify(endpoint: &Endpoint, error: &RedisError) -> ConnectError {
@@ -127,16 +144,22 @@ fn classify(endpoint: &Endpoint, error: &RedisError) -> ConnectError {
         .min();
     let message = format!(
         "{endpoint} returned {code} {}",
-        &detail[..quote.unwrap_or(detail.len())]
+        detail[..quote.unwrap_or(detail.len())].trim_end_matches(',')
     );
     match code {
         _ if TRANSIENT_ERROR_CODES.contains(&code) || detail.starts_with("max number of clients") => {
             ConnectError::unavailable(message)
         }
+        "NOPERM" if message.ends_with(COMMAND_DENIED) => ConnectError::fatal(format!(
+            "{endpoint} returned {code} {detail}; allow it with ACL SETUSER"
+        )),
         "NOAUTH" | "WRONGPASS" => {
             ConnectError::fatal(format!("{message} Set the password in the URL or in REDIS_PASSWORD"))
         }
-        "ASK" | "CLUSTERDOWN" | "CROSSSLOT" | "MOVED" => {
+        _ if CLUSTER_ERRORS
+            .iter()
+            .any(|text| code == *text || detail.starts_with(text)) =>
+        {
             ConnectError::fatal(format!("{message}; Redis Cluster is not supported"))
         }
         _ => ConnectError::fatal(message),

@@ -99,6 +99,10 @@ impl Sink for Redis {
         true
     }
 
+    fn max_connections(&self) -> usize {
+        4
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         let target = self.target()?;
         target.check(&mut Connection::open(&self.server).await?).await
@@ -206,6 +210,10 @@ impl Source for RedisStream {
 impl Sink for RedisStream {
     fn describe(&self) -> String {
         self.description()
+    }
+
+    fn max_connections(&self) -> usize {
+        4
     }
 
     async fn check(&self) -> Result<(), ConnectError> {

@@ -23,12 +23,20 @@ impl fmt::Display for EntryId {
 }
 
 /// What `XINFO STREAM` reports. The default describes a missing stream.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq)]
 pub(super) struct Extent {
     pub(super) length: u64,
     pub(super) added: u64,
     pub(super) first: EntryId,
     pub(super) last_generated: EntryId,
+}
+
+/// Entries that a stream no longer has.
+pub(super) enum Loss {
+    /// The stream has returned to a state before this entry, which was read.
+    Rollback(EntryId),
+    /// Entries may have been removed before they were read. Contains the description.
+    Unread(String),
 }
 
 /// A reader's position in a stream, stored as `ID` or `ID COUNT`.
@@ -66,9 +74,9 @@ impl Position {
         extent.added.checked_sub(self.count?)
     }
 
-    /// Detects lost entries, advances past them and returns a description. `rest` is the number of entries after the
+    /// Detects lost entries and advances past them. `rest` is the number of entries after the
     /// position, if a read reached the end.
-    pub(super) fn find_loss(&mut self, extent: Extent, rest: Option<u64>) -> Option<String> {
+    pub(super) fn find_loss(&mut self, extent: Extent, rest: Option<u64>) -> Option<Loss> {
         let entries_left = rest.or((extent.first > self.id).then_some(extent.length));
         let recount = entries_left.map(|entries_left| extent.added.saturating_sub(entries_left));
         let Some(count) = self.count else {
@@ -77,10 +85,24 @@ impl Position {
         };
         let id = self.id;
         let loss = if extent.last_generated < id || recount.unwrap_or(extent.added) < count {
-            format!("the stream was deleted or rolled back after entry {id} was read, so later entries may be lost")
+            // A stream that was deleted and created again has no past in common with the position.
+            let oldest = if extent.length > 0 {
+                extent.first
+            } else {
+                extent.last_generated
+            };
+            if extent.added > 0 && oldest <= id {
+                Loss::Rollback(id)
+            } else {
+                Loss::Unread(format!(
+                    "the stream was deleted or rolled back after entry {id} was read, so later entries may be lost"
+                ))
+            }
         } else {
             let lost = recount.filter(|recount| *recount > count)? - count;
-            format!("{lost} entries after {id} were trimmed or deleted before they were read")
+            Loss::Unread(format!(
+                "{lost} entries after {id} were trimmed or deleted before they were read"
+            ))
         };
         (self.id, self.count) = (id.min(extent.last_generated), recount);
         Some(loss)

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use millstream::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, SourceReader};
 use millstream::prelude::async_trait;
-use redis::{Pipeline, Value};
+use redis::{Cmd, Pipeline, Value};
 use tokio::task::JoinHandle;
 
 use super::connection::{Connection, RESPONSE_TIMEOUT};
-use super::position::{EntryId, Extent, Position};
+use super::position::{EntryId, Extent, Loss, Position};
 use super::{KEY, Layout, RedisStream, TOMBSTONE};
 
 /// The size of the first request, before the size of the entries is known.
@@ -23,7 +23,8 @@ const FIRST_COUNT: usize = 16;
 const READ_AHEAD_COUNT: usize = 1_000;
 
 /// The information on the stream, and its entries.
-type Response = ((HashMap<String, Value>, Value),);
+type Response = ((Info, Value),);
+type Info = HashMap<String, Value>;
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 
 pub(super) struct Reader {
@@ -56,19 +57,37 @@ impl Reader {
         self.connection.has_stream(&self.name).await
     }
 
+    /// Returns the commands for the extent and for the entries.
+    fn commands(&self, after: EntryId, count: usize) -> [Cmd; 2] {
+        let [mut info, mut range] = ["XINFO", "XRANGE"].map(redis::cmd);
+        info.arg("STREAM").arg(&self.name);
+        range.arg((&self.name, format!("({after}"), "+", "COUNT", count));
+        [info, range]
+    }
+
     /// Builds a read request. It is a transaction, so that the extent and the entries describe the same stream.
     fn request(&self, after: EntryId, count: usize) -> Pipeline {
-        let mut commands = redis::pipe();
+        let (mut commands, [info, range]) = (redis::pipe(), self.commands(after, count));
         // Not `atomic()`, which panics in a debug build if the server rejects MULTI.
         commands.cmd("MULTI").ignore();
-        commands.cmd("XINFO").arg("STREAM").arg(&self.name).ignore();
-        let after = format!("({after}");
-        commands
-            .cmd("XRANGE")
-            .arg((&self.name, after, "+", "COUNT", count))
-            .ignore();
+        commands.add_command(info).ignore().add_command(range).ignore();
         commands.cmd("EXEC");
         commands
+    }
+
+    async fn query(&mut self, count: usize) -> Result<Response, ConnectError> {
+        let transaction = self.request(self.position.id, count);
+        let error = match self.connection.query_pipeline(&transaction).await {
+            Err(error) if error.kind() == ConnectErrorKind::Unavailable => error,
+            result => return result,
+        };
+        // At `maxmemory`, Redis 7.0 refuses even reads in a transaction. An unchanged extent is as good as one.
+        let (mut commands, [info, range]) = (redis::pipe(), self.commands(self.position.id, count));
+        commands.add_command(info.clone()).add_command(range).add_command(info);
+        let (before, entries, after): (Info, Value, Info) = self.connection.query_pipeline(&commands).await?;
+        (extent(&before) == extent(&after))
+            .then_some(((after, entries),))
+            .ok_or(error)
     }
 
     /// Returns the read-ahead response if it has `count` entries and more entries follow. A response that reached the
@@ -81,17 +100,16 @@ impl Reader {
     }
 
     async fn fetch(&mut self, count: usize) -> Result<(Extent, Vec<(EntryId, Fields)>), ConnectError> {
-        let commands = self.request(self.position.id, count);
         let mut result = match self.take_read_ahead(count).await {
             Some(response) => Ok(response),
-            None => self.connection.query_pipeline(&commands).await,
+            None => self.query(count).await,
         };
         if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Fatal) {
             if !self.connection.has_stream(&self.name).await? {
                 return Ok(Default::default());
             }
             // The stream may have been created since the failure.
-            result = self.connection.query_pipeline(&commands).await;
+            result = self.query(count).await;
         }
         let ((info, entries),) = result?;
         if let Some(last) = last_id(&entries, count).filter(|_| count >= READ_AHEAD_COUNT) {
@@ -116,7 +134,16 @@ impl Reader {
         let (extent, entries) = self.fetch(count).await?;
         let rest = (entries.len() < count).then_some(entries.len() as u64);
         let mut batch = Batch::default();
-        if let Some(loss) = self.position.find_loss(extent, rest) {
+        let loss = self.position.find_loss(extent, rest);
+        if let Some(Loss::Rollback(last_read)) = &loss {
+            tracing::warn!(
+                stream = self.name,
+                %last_read,
+                continues_after = %self.position.id,
+                "Redis has lost the last entries of a stream; the topic keeps those that the source had read"
+            );
+        }
+        if let Some(Loss::Unread(loss)) = loss {
             let mut message = Message::default();
             message.error = Some(loss);
             batch.messages.push(message);
@@ -203,7 +230,7 @@ impl Layout {
             }
             Self::Json if message.headers.len() == 2 && has(KEY) && has(TOMBSTONE) => {}
             Self::Json => match json_object(&message.headers) {
-                Some(json) => message.value = Some(json),
+                Some(json) => (message.value, message.omits_headers) = (Some(json), true),
                 None => message.error = Some(format!("entry {id} repeats a field, or has one that is not UTF-8")),
             },
         }
@@ -221,7 +248,7 @@ fn json_object(fields: &[(String, Option<Vec<u8>>)]) -> Option<Vec<u8>> {
     serde_json::to_vec(&object).ok()
 }
 
-fn extent(info: &HashMap<String, Value>) -> Option<Extent> {
+fn extent(info: &Info) -> Option<Extent> {
     let number = |name: &str| match info.get(name)? {
         Value::Int(number) => u64::try_from(*number).ok(),
         _ => None,

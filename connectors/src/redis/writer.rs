@@ -9,7 +9,7 @@ use millstream::connect::{ConnectError, SinkPartition, SinkRecord, SinkWriter};
 use millstream::prelude::async_trait;
 use redis::{Arg, Cmd, Pipeline, Value};
 
-use super::connection::Connection;
+use super::connection::{COMMAND_DENIED, Connection};
 use super::{KEY, Layout, TOMBSTONE};
 use crate::{endpoint::Server, json};
 
@@ -49,6 +49,16 @@ impl Target {
         connection.query::<i64>(redis::cmd("EVAL").arg((script, 0))).await?;
         if let Self::Stream { name, .. } = self {
             connection.has_stream(name).await?;
+        }
+        // A denied key is no error here, because the user may have access only to the offsets of its own application.
+        for command in ["GET", "WATCH"] {
+            match connection
+                .query::<Value>(redis::cmd(command).arg(OFFSET_KEY_PREFIX))
+                .await
+            {
+                Err(error) if error.to_string().contains(COMMAND_DENIED) => return Err(error),
+                _ => {}
+            }
         }
         Ok(())
     }
@@ -195,16 +205,15 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn open(server: &Server, target: Target, partition: &SinkPartition) -> Result<Self, ConnectError> {
-        let mut connection = Connection::open(server).await?;
-        let offset_key = format!("{OFFSET_KEY_PREFIX}{}", partition.name);
-        let stored: Option<String> = connection.query(redis::cmd("GET").arg(&offset_key)).await?;
-        Ok(Self {
-            connection,
+        let mut writer = Self {
+            connection: Connection::open(server).await?,
             target,
-            offset_key,
-            topic_id: partition.topic_id.clone(),
-            stored: stored.unwrap_or_default(),
-        })
+            offset_key: String::new(),
+            topic_id: String::new(),
+            stored: String::new(),
+        };
+        writer.reopen(partition).await?;
+        Ok(writer)
     }
 
     /// Runs the transaction. Returns `false` and writes nothing if the stored offset has changed.
@@ -273,5 +282,12 @@ impl SinkWriter for Writer {
         }
         self.stored = next;
         Ok(())
+    }
+
+    async fn reopen(&mut self, partition: &SinkPartition) -> Result<bool, ConnectError> {
+        self.offset_key = format!("{OFFSET_KEY_PREFIX}{}", partition.name);
+        let stored: Option<String> = self.connection.query(redis::cmd("GET").arg(&self.offset_key)).await?;
+        (self.topic_id, self.stored) = (partition.topic_id.clone(), stored.unwrap_or_default());
+        Ok(true)
     }
 }

@@ -81,7 +81,11 @@ pub(super) fn convert(
         key,
         value: message.value,
         timestamp,
-        headers: message.headers,
+        headers: if message.omits_headers {
+            Vec::new()
+        } else {
+            message.headers
+        },
     };
     let original = Original {
         id: message.id,

@@ -63,7 +63,7 @@ impl Broker {
                 .into_iter()
                 .map(|(name, value)| (name, Some(value)))
                 .collect(),
-            error: None,
+            ..Message::default()
         };
         let invalid = random.chance(self.invalid_per_mille).then(|| {
             let mut message = valid.clone();
