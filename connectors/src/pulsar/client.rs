@@ -22,6 +22,8 @@ use crate::socket;
 use crate::tls::TlsFiles;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a busy reader or writer looks for new partitions.
+pub(super) const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_MAX_MESSAGE_BYTES: usize = 5 << 20;
 
 #[derive(Clone, Debug)]
@@ -146,7 +148,11 @@ impl Topic {
             }
             ServerError::SubscriptionNotFound => "create the subscription",
             ServerError::TopicTerminatedError => "use another topic",
-            ServerError::IncompatibleSchema | ServerError::NotAllowedError => "check the policies of the topic",
+            ServerError::IncompatibleSchema => {
+                "the topic enforces a schema, but the sink publishes plain bytes; use a topic without a schema, or turn \
+                 off `schemaValidationEnforced` for this one"
+            }
+            ServerError::NotAllowedError => "check the policies of the topic",
             ServerError::ConsumerBusy => {
                 return ConnectError::unavailable(format!("{failure}: another consumer has the subscription"));
             }

@@ -6,10 +6,21 @@ use std::collections::HashMap;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use millstream::connect::{Message, SinkPartition, SinkRecord};
+use prost::Message as _;
 use pulsar::{Payload, producer};
 
 /// The property by which a consumer recognizes a repeated record.
 const ID_PROPERTY: &str = "millstream_id";
+/// The header with the version of the producer's schema, without which Avro cannot be decoded.
+const SCHEMA_VERSION_HEADER: &str = "millstream.pulsar.schema_version";
+/// The header of an invalid message with its `MessageMetadata`, which says how to decrypt it or to join its chunks.
+const METADATA_HEADER: &str = "millstream.pulsar.metadata";
+
+/// Recognizes the placeholder that compaction leaves in a batch. The client drops its flag `compacted_out`.
+pub(super) fn is_compacted_out(Payload { metadata, data }: &Payload) -> bool {
+    let is_blank = data.is_empty() && metadata.partition_key.is_none() && metadata.properties.is_empty();
+    is_blank && metadata.num_messages_in_batch.is_some()
+}
 
 pub(super) fn from_pulsar(id: String, Payload { metadata, data }: Payload) -> Message {
     let mut message = Message::default();
@@ -22,16 +33,32 @@ pub(super) fn from_pulsar(id: String, Payload { metadata, data }: Payload) -> Me
     }
     let event_time = metadata.event_time.filter(|time| *time != 0);
     message.timestamp = i64::try_from(event_time.unwrap_or(metadata.publish_time)).ok();
-    message.key = match (metadata.partition_key_b64_encoded(), metadata.partition_key) {
-        (true, Some(key)) => {
-            let key = BASE64_STANDARD.decode(key);
-            key.inspect_err(|_| message.error = Some("its key is not Base64".into()))
-                .ok()
+    if let Some(key) = metadata
+        .partition_key
+        .as_ref()
+        .filter(|_| metadata.partition_key_b64_encoded())
+    {
+        match BASE64_STANDARD.decode(key) {
+            Ok(key) => message.key = Some(key),
+            Err(_) => message.error = Some("its key is not Base64".into()),
         }
-        (_, key) => key.map(String::into_bytes),
-    };
+    }
+    let encoded = message.error.is_some().then(|| metadata.encode_to_vec());
+    message.key = message.key.or(metadata.partition_key.map(String::into_bytes));
     let properties = metadata.properties.into_iter();
     message.headers = properties.map(|p| (p.key, Some(p.value.into_bytes()))).collect();
+    message
+        .headers
+        .extend(encoded.map(|bytes| (METADATA_HEADER.to_owned(), Some(bytes))));
+    if let Some(version) = metadata
+        .schema_version
+        .and_then(|bytes| <[u8; 8]>::try_from(bytes).ok())
+    {
+        let version = i64::from_be_bytes(version).to_string();
+        message
+            .headers
+            .push((SCHEMA_VERSION_HEADER.into(), Some(version.into())));
+    }
     message.value = Some(data).filter(|data| !data.is_empty());
     message
 }

@@ -6,6 +6,9 @@ mod position;
 mod sink;
 mod source;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use millstream::connect::{ConnectError, Recovery, Sink, SinkPartition, SinkWriter, Source, SourceReader};
 use millstream::prelude::async_trait;
 
@@ -32,6 +35,7 @@ const URL: UrlFormat = UrlFormat {
 #[derive(Clone, Debug)]
 pub struct Pulsar {
     topic: Result<Topic, ConnectError>,
+    is_batched: bool,
 }
 
 /// An exclusive subscription to a topic of Pulsar, as a source. Each partition is a split.
@@ -39,6 +43,9 @@ pub struct Pulsar {
 pub struct PulsarSubscription {
     pulsar: Pulsar,
     name: String,
+    reads_compacted: bool,
+    /// The number of splits that the runtime was given, or zero before that.
+    split_count: Arc<AtomicUsize>,
 }
 
 impl Pulsar {
@@ -51,7 +58,16 @@ impl Pulsar {
         let endpoint = Endpoint::parse(url.as_ref(), &URL);
         Self {
             topic: endpoint.and_then(|endpoint| Topic::new(endpoint, name.as_ref())),
+            is_batched: false,
         }
+    }
+
+    /// Lets the sink publish records of different keys in one batch, which is faster. The topic must have no `Key_Shared`
+    /// subscription, because the broker gives a whole batch to one consumer.
+    #[must_use]
+    pub fn batched(mut self) -> Self {
+        self.is_batched = true;
+        self
     }
 
     /// Reads the topic through the subscription `name`, which nothing else may use. A new subscription starts at the
@@ -60,11 +76,24 @@ impl Pulsar {
         PulsarSubscription {
             pulsar: self,
             name: name.into(),
+            reads_compacted: false,
+            split_count: Arc::default(),
         }
     }
 
     fn validated_topic(&self) -> Result<&Topic, ConnectError> {
         self.topic.as_ref().map_err(Clone::clone)
+    }
+}
+
+impl PulsarSubscription {
+    /// Reads the latest message of each key from the compacted part of the topic, and then all later messages. By default,
+    /// the source reads the original messages, so it lacks the keys that only compaction has kept.
+    #[doc(alias = "readCompacted")]
+    #[must_use]
+    pub fn read_compacted(mut self) -> Self {
+        self.reads_compacted = true;
+        self
     }
 }
 
@@ -82,15 +111,22 @@ impl Source for PulsarSubscription {
         if self.name.is_empty() {
             return Err(ConnectError::fatal("a Pulsar subscription needs a name"));
         }
+        if self.pulsar.is_batched {
+            return Err(ConnectError::fatal(
+                "a Pulsar source publishes nothing; remove `batched`",
+            ));
+        }
         require_disabled("pulsar::consumer::engine", log::Level::Debug)?;
         let client = self.pulsar.validated_topic()?.connect().await?;
         client.require_topic().await?;
-        client.partitions().await
+        let splits = client.partitions().await?;
+        self.split_count.store(splits.len(), Relaxed);
+        Ok(splits)
     }
 
     async fn open(&self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
         let client = self.pulsar.validated_topic()?.connect().await?;
-        let reader = source::Reader::open(client, split, &self.name, position).await?;
+        let reader = source::Reader::open(client, split, self, position).await?;
         Ok(Box::new(reader))
     }
 }
@@ -104,12 +140,26 @@ impl Sink for Pulsar {
         }
     }
 
+    fn max_connections(&self) -> usize {
+        4
+    }
+
+    /// Consumers with a retry topic act on these properties.
+    fn is_control_header(&self, name: &str) -> bool {
+        matches!(
+            name,
+            "DELAY_TIME" | "ORIGIN_MESSAGE_ID" | "REAL_SUBSCRIPTION" | "REAL_TOPIC" | "RECONSUMETIMES"
+        )
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         self.open(&SinkPartition::default()).await.map(drop)
     }
 
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
         let client = self.validated_topic()?.connect().await?;
-        Ok(Box::new(sink::Writer::open(client, partition.clone()).await?))
+        Ok(Box::new(
+            sink::Writer::open(client, partition.clone(), self.is_batched).await?,
+        ))
     }
 }

@@ -4,6 +4,7 @@
 //! *entry* is Pulsar's unit of storage: one message, or one batch of a producer.
 
 use std::collections::VecDeque;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -15,8 +16,9 @@ use pulsar::proto::MessageIdData;
 use pulsar::{Consumer, ConsumerOptions, Error, SubType, TokioExecutor};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::client::Client;
-use super::message::from_pulsar;
+use super::PulsarSubscription;
+use super::client::{Client, PARTITION_CHECK_INTERVAL};
+use super::message::{from_pulsar, is_compacted_out};
 use super::position::Position;
 use crate::batch_builder::BatchBuilder;
 
@@ -28,12 +30,17 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a batch of at least `BURST.0` messages, non-empty reads skip the backlog query for the duration `BURST.1`. In
 /// such a burst, the receiver queue would probably fill during the query, and the query would time out.
 const BURST: (usize, Duration) = (200, Duration::from_secs(5));
-const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// A subscription's backlog omits compacted messages. With those, it counts only after this long without a message.
+const COMPACTED_SILENCE: Duration = Duration::from_secs(10);
+/// How much the clocks of producers, which set the publish time, are assumed to differ at most.
+const CLOCK_SKEW_MS: u64 = 60_000;
 
 pub(super) struct Reader {
-    client: Client,
+    client: Arc<Client>,
     consumer: Consumer<Vec<u8>, TokioExecutor>,
     split: String,
+    reads_compacted: bool,
+    last_received_at: Instant,
     /// The last message that was returned, by this reader or an earlier one.
     position: Option<Position>,
     /// Whether the reader has skipped redelivered messages and has not yet seen the one at `position`.
@@ -50,32 +57,39 @@ impl Reader {
     pub(super) async fn open(
         client: Client,
         split: &str,
-        subscription: &str,
+        subscription: &PulsarSubscription,
         position: Option<&[u8]>,
     ) -> Result<Self, ConnectError> {
         let invalid = || ConnectError::fatal(format!("the stored position of {split} is not one of Pulsar"));
         let position = position
             .map(|bytes| Position::parse(bytes).ok_or_else(invalid))
             .transpose()?;
-        let partitions = client.partitions().await?.len();
-        let options = ConsumerOptions::default().with_initial_position(InitialPosition::Earliest);
+        let partitions = match subscription.split_count.load(Relaxed) {
+            0 => client.partitions().await?.len(),
+            count => count,
+        };
+        let options = ConsumerOptions::default()
+            .with_initial_position(InitialPosition::Earliest)
+            .read_compacted(subscription.reads_compacted);
         let builder = (client.pulsar.consumer())
             .with_topic(split)
-            .with_subscription(subscription)
+            .with_subscription(&subscription.name)
             .with_subscription_type(SubType::Exclusive)
             .with_batch_size(PREFETCH)
             .with_options(options.with_receiver_queue_size(PREFETCH));
         Ok(Self {
             consumer: builder.build().await.map_err(|error| client.topic.error(&error))?,
-            client,
+            client: Arc::new(client),
             split: split.into(),
+            reads_compacted: subscription.reads_compacted,
+            last_received_at: Instant::now(),
             position,
             is_skipping: false,
             last_complete_entry: None,
             unacknowledged: VecDeque::new(),
             burst_start: None,
             partitions,
-            next_partition_check: Instant::now() + PARTITION_CHECK_INTERVAL,
+            next_partition_check: Instant::now(),
         })
     }
 
@@ -87,6 +101,12 @@ impl Reader {
             return Err(self.unknown_position_error());
         }
         self.is_skipping = !is_new && self.position != Some(received);
+        if self.reads_compacted {
+            self.last_received_at = Instant::now();
+            // Compaction may have removed the message at the position. Then only a later time reveals another cluster.
+            let stored_time = self.position.map_or(0, |position| position.published_at);
+            self.is_skipping &= received.published_at.saturating_sub(stored_time) > CLOCK_SKEW_MS;
+        }
         if is_new {
             self.position = Some(received);
         }
@@ -104,7 +124,7 @@ impl Reader {
     fn unknown_position_error(&self) -> ConnectError {
         ConnectError::fatal(format!(
             "{} does not have the message at the stored position, but has earlier ones, so it is probably in another \
-             cluster now; rename the source or reset the application to read it from the start",
+             cluster now; rename the source to read the subscription without that position",
             self.split
         ))
     }
@@ -125,6 +145,9 @@ impl Reader {
         }
         match self.position {
             Some(position) if position.entry == end.entry => Ok(position.index >= end.index),
+            // Compaction has removed the last messages, which were tombstones.
+            Some(position) if self.reads_compacted && position.entry > end.entry => Ok(true),
+            _ if self.reads_compacted && self.last_received_at.elapsed() < COMPACTED_SILENCE => Ok(false),
             // The subscription may be past entries that this source never saw, because they expired or were skipped.
             _ => self.has_no_backlog().await,
         }
@@ -139,9 +162,9 @@ impl Reader {
     }
 
     /// Fails if the partition count has changed. Splits are fixed at start-up, so a new partition would remain unread.
-    async fn check_partitions(&mut self) -> Result<(), ConnectError> {
+    fn check_partitions(&mut self, partitions: &[String]) -> Result<(), ConnectError> {
         self.next_partition_check = Instant::now() + PARTITION_CHECK_INTERVAL;
-        match self.client.partitions().await?.len() {
+        match partitions.len() {
             count if count == self.partitions => Ok(()),
             count => Err(ConnectError::fatal(format!(
                 "{} now has {count} partitions; restart the application to read them all",
@@ -175,7 +198,8 @@ impl Reader {
 impl SourceReader for Reader {
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
         if Instant::now() >= self.next_partition_check {
-            self.check_partitions().await?;
+            let partitions = self.client.partitions().await?;
+            self.check_partitions(&partitions)?;
         }
         let mut builder = BatchBuilder::new(limit);
         while builder.has_room() {
@@ -184,7 +208,8 @@ impl SourceReader for Reader {
             };
             let next = next.ok_or_else(|| self.client.topic.connection_error("the consumer was closed"))?;
             let message = next.map_err(|error| self.classify_receive_error(&error))?;
-            if self.advance(message.message_id(), &message.payload)? {
+            let is_placeholder = self.reads_compacted && is_compacted_out(&message.payload);
+            if self.advance(message.message_id(), &message.payload)? && !is_placeholder {
                 let id = message.message_id();
                 let id = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.batch_index());
                 builder.push(from_pulsar(id, message.payload));
@@ -207,7 +232,11 @@ impl SourceReader for Reader {
         }
         let in_burst = !batch.messages.is_empty() && self.burst_start.is_some_and(|at| at.elapsed() < BURST.1);
         if has_room && !is_waiting && !in_burst {
-            (batch.caught_up, self.burst_start) = (self.is_at_end().await?, None);
+            // The source has not caught up if the topic has a partition without a split.
+            let client = self.client.clone();
+            let (is_at_end, partitions) = tokio::try_join!(self.is_at_end(), client.partitions())?;
+            self.check_partitions(&partitions)?;
+            (batch.caught_up, self.burst_start) = (is_at_end, None);
         }
         Ok(batch)
     }
