@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 /// A store with a TTL or with timers has an index by time. The index's name is the store's name plus one of these.
 pub(super) const TTL_INDEX: &str = ".ttl-index";
 pub(super) const TIMER_INDEX: &str = ".timer-index";
+const SCORE_INDEX: &str = ".score-index";
 
 /// The operators of a topology, by name.
 pub(super) type Operators = BTreeMap<String, Operator>;
@@ -89,7 +90,11 @@ fn operator(line: &str) -> Option<(String, Operator)> {
     match (kind, what) {
         ("Source", "topics") => operator.topics = list(names),
         ("Processor", "stores") => {
-            let is_index = |name: &String| name.ends_with(TTL_INDEX) || name.ends_with(TIMER_INDEX);
+            let is_index = |name: &String| {
+                [TTL_INDEX, TIMER_INDEX, SCORE_INDEX]
+                    .iter()
+                    .any(|suffix| name.ends_with(suffix))
+            };
             (operator.indexes, operator.stores) = list(names).into_iter().partition(is_index);
         }
         ("Sink", "topic") => operator.topics = vec![names.to_owned()],

@@ -142,6 +142,8 @@ pub(crate) struct Core {
     read_only: bool,
     /// The index that orders the rows by time. Only stores with timers or a TTL have this index.
     pub(crate) by_time: OnceCell<Box<TimeIndex>>,
+    /// The index that orders the rows [by score](super::score_index).
+    pub(crate) by_score: OnceCell<Rc<Core>>,
 }
 
 impl Core {
@@ -190,6 +192,7 @@ impl Core {
             watch: None,
             read_only: false,
             by_time: OnceCell::new(),
+            by_score: OnceCell::new(),
             spec,
             index,
             database,

@@ -7,6 +7,7 @@ pub(crate) mod lru;
 pub(crate) mod record_buffer;
 pub(crate) mod rekey;
 pub(crate) mod rewind;
+pub(crate) mod score_index;
 pub(crate) mod segments;
 pub(crate) mod session;
 pub(crate) mod shared;

@@ -39,21 +39,6 @@ impl StoreSpec {
     }
 }
 
-/// Returns a pair of positions in `specs` for each store that has a time index: `(store, index)`.
-pub(crate) fn index_pairs(specs: &[StoreSpec]) -> Vec<(usize, usize)> {
-    let candidates = specs
-        .iter()
-        .enumerate()
-        .filter(|(_, spec)| spec.kind == StoreKind::Raw && !spec.logging);
-    let pair = |(index, spec): (usize, &StoreSpec)| {
-        Some((
-            specs.iter().position(|store| store.time_index().name == spec.name)?,
-            index,
-        ))
-    };
-    candidates.filter_map(pair).collect()
-}
-
 pub(crate) fn write_entry(time: u64, key: &[u8], out: &mut Vec<u8>) {
     out.clear();
     out.extend_from_slice(&time.to_be_bytes());

@@ -18,11 +18,11 @@ use crate::rows::table::Table;
 use crate::stores::lru::Recency;
 use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
-use crate::stores::time_index::{NOT_STORED, index_pairs};
+use crate::stores::time_index::NOT_STORED;
 use crate::stores::transfer::unstaged;
 use crate::stores::versioned::{Retention, Rows, rekey};
 use crate::stores::{record_buffer, suppress};
-use crate::task::indexing::IndexWriter;
+use crate::task::indexing::{IndexWriter, index_pairs};
 use crate::task::load::BulkLoad;
 use crate::task::runs::Runs;
 use crate::task::view::{Readers, ViewOwner};
@@ -150,11 +150,11 @@ impl TaskDatabase {
         }
     }
 
-    /// If `family` is an indexed store or a time index, returns the positions of both: `(store, index)`.
-    fn index_pair(&self, family: usize) -> Option<(usize, usize)> {
-        index_pairs(&self.specs)
-            .into_iter()
-            .find(|(store, index)| *store == family || *index == family)
+    /// Returns the positions `(store, index)` of the indexes in which `family` is either the store or the index.
+    fn index_pairs_of(&self, family: usize) -> Vec<(usize, usize)> {
+        let mut pairs = index_pairs(&self.specs);
+        pairs.retain(|(store, index)| *store == family || *index == family);
+        pairs
     }
 
     fn index_writer(&mut self, pair: (usize, usize)) -> IndexWriter<'_> {
@@ -164,7 +164,7 @@ impl TaskDatabase {
         } else {
             &mut *self.memory.base
         };
-        IndexWriter::new(database, spec, pair)
+        IndexWriter::new(database, &self.specs, pair)
     }
 
     /// Returns the store's checkpointed changelog offset (next to read), or `None` to restore from the beginning.
@@ -217,7 +217,7 @@ impl TaskDatabase {
         let Some(spec) = self.specs.get(family).cloned() else {
             return Ok(());
         };
-        if let Some(pair) = self.index_pair(family) {
+        for pair in self.index_pairs_of(family) {
             let mut rows = BulkLoad::default();
             for_each_row(&spec, records, &mut 0, &mut |key, prefix, value| {
                 rows.push(key, prefix, value)
@@ -313,15 +313,14 @@ impl TaskDatabase {
             self.loads[family].insert(newest.compact()).spilled_runs = spilled_runs;
             return Ok(());
         }
-        match self.index_pair(family) {
-            // Updating the time index reads the replaced rows from the database, so this store uses no scratch file.
-            Some(pair) => self
-                .index_writer(pair)
-                .index_restored_rows(&newest, load.checkpoint.offset)?,
-            None if !all && spilled_runs.is_none() => {
-                spilled_runs = self.directory().map(|path| Runs::new(path, family))
-            }
-            None => {}
+        let pairs = self.index_pairs_of(family);
+        // Updating an index reads the replaced rows from the database, so an indexed store uses no scratch file.
+        if pairs.is_empty() && !all && spilled_runs.is_none() {
+            spilled_runs = self.directory().map(|path| Runs::new(path, family));
+        }
+        for pair in pairs {
+            self.index_writer(pair)
+                .index_restored_rows(&newest, load.checkpoint.offset)?;
         }
         let (before, database) = (
             self.persistent.checkpoint(family).max_timestamp_ms,
@@ -417,7 +416,7 @@ impl TaskDatabase {
             view_owner.begin_wipe();
         }
         let mut wiped = self.database_of_mut(store).wipe(store.0 as usize);
-        if let Some(pair) = self.index_pair(store.0 as usize) {
+        for pair in self.index_pairs_of(store.0 as usize) {
             wiped = wiped.and_then(|()| self.index_writer(pair).repair());
         }
         if let Some(view_owner) = &view_owner {

@@ -1,4 +1,5 @@
-//! Maintains a store's [time index](crate::stores::time_index) while its task is being opened or restored.
+//! Maintains a store's [time index](crate::stores::time_index) and [score index](crate::stores::score_index) while
+//! its task is being opened or restored.
 //!
 //! The checkpoint of an index holds the changelog offset of the indexed store. If the store's own checkpoint has
 //! another offset, the index is rebuilt. That happens if the store was written without the index, or after a crash
@@ -7,11 +8,29 @@ use std::ops::Bound;
 
 use crate::database::{Checkpoint, Database};
 use crate::format::{leading_time, row_time};
+use crate::stores::score_index::entry_of;
 use crate::stores::time_index::{NOT_STORED, write_entry};
 use crate::task::load::{BulkLoad, NewestRows};
-use crate::{Result, StoreSpec};
+use crate::{Result, StoreKind, StoreSpec};
 
 const PAGE_ROWS: usize = 1_024;
+
+/// Returns a pair of positions in `specs` for each index: `(store, index)`.
+pub(super) fn index_pairs(specs: &[StoreSpec]) -> Vec<(usize, usize)> {
+    let candidates = specs
+        .iter()
+        .enumerate()
+        .filter(|(_, spec)| spec.kind == StoreKind::Raw && !spec.logging);
+    let pair = |(index, spec): (usize, &StoreSpec)| {
+        Some((
+            specs
+                .iter()
+                .position(|store| [store.time_index().name, store.score_index().name].contains(&spec.name))?,
+            index,
+        ))
+    };
+    candidates.filter_map(pair).collect()
+}
 
 /// Returns the checkpoint for an index whose store is at `offset`. The index has no changelog, so its own `offset`
 /// field stays `None`, and the store's offset is kept in the `max_timestamp_ms` field.
@@ -28,17 +47,19 @@ pub(super) struct IndexWriter<'a> {
     store: usize,
     index: usize,
     timestamped: bool,
+    by_score: bool,
     entries: BulkLoad,
     entry: Vec<u8>,
 }
 
 impl<'a> IndexWriter<'a> {
-    pub(super) fn new(database: &'a mut dyn Database, spec: &StoreSpec, (store, index): (usize, usize)) -> Self {
+    pub(super) fn new(database: &'a mut dyn Database, specs: &[StoreSpec], (store, index): (usize, usize)) -> Self {
         Self {
             database,
             store,
             index,
-            timestamped: spec.kind.is_timestamped(),
+            timestamped: specs[store].kind.is_timestamped(),
+            by_score: specs[index].is_score_index(),
             entries: BulkLoad::default(),
             entry: Vec::new(),
         }
@@ -87,11 +108,16 @@ impl<'a> IndexWriter<'a> {
     }
 
     fn push(&mut self, key: &[u8], row: &[u8], is_present: bool) -> Result<()> {
-        write_entry(
-            row_time(self.timestamped, row, leading_time(row).cast_signed()),
-            key,
-            &mut self.entry,
-        );
+        if self.by_score {
+            let value = row.get(if self.timestamped { 8 } else { 0 }..);
+            let Some(entry) = value.and_then(|value| entry_of(key, value)) else {
+                return Ok(());
+            };
+            self.entry = entry;
+        } else {
+            let time = row_time(self.timestamped, row, leading_time(row).cast_signed());
+            write_entry(time, key, &mut self.entry);
+        }
         self.entries.push(&self.entry, &[], is_present.then_some(&[][..]));
         if self.entries.bytes() < self.database.load_bytes() / 2 {
             return Ok(());

@@ -11,10 +11,10 @@ use crate::rows::held::HeldRows;
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;
-use crate::stores::time_index::{NOT_STORED, TimeIndex, index_pairs};
+use crate::stores::time_index::{NOT_STORED, TimeIndex};
 use crate::task::committed::SharedDatabase;
 use crate::task::global::GlobalReader;
-use crate::task::indexing::index_checkpoint;
+use crate::task::indexing::{index_checkpoint, index_pairs};
 use crate::task::notes::PendingNotes;
 use crate::{
     ChangeLogger, CommittedView, KeyValueStore, RecordBuffer, Result, SessionStore, StateError, StoreIndex, StoreKind,
@@ -111,8 +111,9 @@ impl TaskState {
     pub fn with(database: TaskDatabase, logger: Rc<dyn ChangeLogger>, options: TaskOptions<'_>) -> Self {
         let specs = database.specs().to_vec();
         let last_complete_time = Cell::new(database.whole_at_ms().unwrap_or_default());
-        let index_pairs = index_pairs(&specs);
-        let local_stores = specs.len() - index_pairs.len();
+        let pairs = index_pairs(&specs).into_iter();
+        let (by_score, by_time): (Vec<_>, Vec<_>) = pairs.partition(|(_, index)| specs[*index].is_score_index());
+        let local_stores = specs.len() - by_time.len();
         let stores = (local_stores + options.globals.map_or(0, GlobalReader::len)).max(1);
         let database = Rc::new(SharedDatabase::new(database));
         let share = options.cache_bytes / local_stores.max(1);
@@ -133,7 +134,10 @@ impl TaskState {
             cores.push(Rc::clone(&core));
             handles.insert(name, Handle::of(core));
         }
-        for (store, index) in index_pairs {
+        for (store, index) in by_score {
+            cores[store].by_score.get_or_init(|| Rc::clone(&cores[index]));
+        }
+        for (store, index) in by_time {
             cores[index].share_memory(0, clean_budget / INDEX_CACHE_DIVISOR);
             cores[store]
                 .by_time
@@ -381,6 +385,9 @@ impl TaskState {
             of_store.checkpoint.max_timestamp_ms = core.max_timestamp_ms();
         }
         for (store, core) in cores.iter().enumerate() {
+            if let Some(index) = core.by_score.get() {
+                checkpoints[index.index.0 as usize].checkpoint = index_checkpoint(checkpoints[store].checkpoint.offset);
+            }
             if let Some(index) = core.by_time.get() {
                 checkpoints[index.core.index.0 as usize].checkpoint = match index.is_stored(with_overlay) {
                     true => index_checkpoint(checkpoints[store].checkpoint.offset),
