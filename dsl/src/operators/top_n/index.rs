@@ -5,9 +5,8 @@ use std::rc::Rc;
 
 use millstream_state::{KeyValueStore, Result, UpdateContext};
 
-use super::rank::ranks;
+use super::rank::{ranks, reposition};
 use crate::{
-    engine::mutants::is_injected,
     serde::framing::put_field,
     store::composite::{end_of, malformed, prefix_of},
 };
@@ -116,19 +115,11 @@ impl Index {
     ) -> Result<Vec<u8>> {
         let stored = self.get(TOP, group)?;
         let mut ranks = ranks(&stored).map_err(|_| malformed(&self.store))?;
-        let last = ranks.get(self.n - 1).copied();
-        ranks.retain(|rank| old.is_none_or(|old| old.rank != *rank));
-        if let Some(new) = new.filter(|new| new.group == group)
-            && let Err(position) = ranks.binary_search(&&new.rank[..])
-        {
-            ranks.insert(position, &new.rank);
-        }
+        let new = new.filter(|new| new.group == group).map(|new| &new.rank[..]);
+        let gap_after = reposition(&mut ranks, self.n, |rank| old.is_some_and(|old| old.rank == *rank), new);
         let mut list = Vec::with_capacity(stored.len());
-        ranks
-            .iter()
-            .take(self.n)
-            .for_each(|rank| put_field(Some(rank), &mut list));
-        if let Some(last) = last.filter(|_| ranks.len() < self.n && !is_injected("TopNNotRefilled")) {
+        ranks.iter().for_each(|rank| put_field(Some(rank), &mut list));
+        if let Some(last) = gap_after {
             list.extend(self.list_after(group, last, 1, context)?);
         }
         Ok(list)

@@ -15,6 +15,7 @@ use millstream_state::{StateError, UpdateContext};
 use super::{
     index::{GroupRank, Index, SETTINGS, TOP, UNCONFIRMED},
     rank::sortable,
+    resize::LISTS_RESIZED_PER_STEP,
 };
 use crate::{
     engine::{
@@ -26,8 +27,6 @@ use crate::{
     table::{encode, faults, getter},
 };
 
-/// After N has changed, lists are rebuilt in steps of this many. The task can commit between steps.
-pub(super) const LISTS_RESIZED_PER_STEP: usize = 256;
 /// The task requests a commit when this many groups are unconfirmed.
 const MAX_UNCONFIRMED_GROUPS: usize = 100_000;
 

@@ -2,23 +2,16 @@
 //!
 //! After N has changed, all groups are merged again. In a rolling restart, an instance with the old N may have received
 //! and merged the new, longer lists, and the upstream tasks do not send them a second time.
-use std::{
-    cell::{Cell, RefCell},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, KeyValueStore, StateError};
+use millstream_state::{Headers, KeyValueStore, Row, StateError};
 
 use super::{
-    local::LISTS_RESIZED_PER_STEP,
     rank::{ranks, toggle_sortable},
+    resize::Resize,
 };
 use crate::{
-    engine::{
-        Cancellable, Change, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, factory::factory,
-        marks::Mark, port,
-    },
+    engine::{Change, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, factory::factory, port},
     serde::{
         framing::{Malformed, Reader, put_field},
         write_key,
@@ -38,9 +31,13 @@ struct Merge<G, L> {
     lists: Rc<KeyValueStore>,
     results: Rc<KeyValueStore>,
     output: Output<G, L>,
-    is_n_checked: Cell<bool>,
-    /// While the results are merged again for a new N: the next group, and the punctuation that does the work.
-    resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
+    resize: Resize,
+}
+
+impl<G, L> AsRef<Resize> for Merge<G, L> {
+    fn as_ref(&self) -> &Resize {
+        &self.resize
+    }
 }
 
 pub(super) fn operator<G: 'static, L: 'static>(
@@ -58,11 +55,10 @@ pub(super) fn operator<G: 'static, L: 'static>(
             lists: getter::key_value(scope, &lists)?,
             results: getter::key_value(scope, &plan.store)?,
             output: Output::open(scope, Some(&plan), send_old)?,
-            is_n_checked: Cell::new(false),
-            resizing: RefCell::default(),
+            resize: Resize::new(getter::key_value(scope, &plan.store)?, n),
         });
         let started = merge.clone();
-        scope.on_init(move |cx| started.schedule_resize(cx));
+        scope.on_init(move |cx| Resize::schedule(&started, cx, Merge::merge_again));
         Ok(port::<G, Vec<u8>>(merge))
     })
 }
@@ -79,72 +75,16 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         result.map_err(|error| faults::store(&self.plan.store, error))
     }
 
-    /// Schedules a new merge of all results, in case N has changed. The previous N is in the committed offset metadata
-    /// (`Mark::MergedFor`), which is available only after `init`. `check_n` cancels the merge if N is unchanged.
-    fn schedule_resize(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
-        if self.results.range(None, None, false).next().is_none() {
+    fn merge_again(&self, cx: &TaskContext, row: &Row) -> ProcessResult {
+        let result = self.map_error(self.merge(&row.key))?;
+        // If the group's key was migrated to another encoding, no lists are found. Keep the stored result then.
+        if *result == *row.value || result.is_empty() {
             return Ok(());
         }
-        let this = Rc::downgrade(self);
-        let step = move |cx: &TaskContext, _: i64| this.upgrade().map_or(Ok(()), |this| this.resize(cx));
-        let punctuation = cx.schedule_steps(&self.plan.store, Rc::new(step));
-        self.resizing.replace(Some((Vec::new(), punctuation)));
-        let (store, n) = (self.plan.store.clone(), self.n as i64);
-        cx.marks
-            .add_reranking(Box::new(move |marks| marks.get(Mark::MergedFor, &store) != Some(n)));
-        Ok(())
-    }
-
-    /// Cancels the scheduled merge if N is unchanged. It must be called before the first change of a result.
-    fn check_n(&self, cx: &TaskContext) {
-        if self.is_n_checked.replace(true) {
-            return;
-        }
-        let is_current = cx.marks.get(Mark::MergedFor, &self.plan.store) == Some(self.n as i64);
-        if let Some((_, punctuation)) = self.resizing.borrow_mut().take_if(|_| is_current) {
-            punctuation.cancel();
-        }
-        self.record_n(cx);
-    }
-
-    /// Records N in the offset metadata, or 0 while the results are being merged again.
-    fn record_n(&self, cx: &TaskContext) {
-        let n = if self.resizing.borrow().is_some() {
-            0
-        } else {
-            self.n as i64
-        };
-        cx.marks.set(Mark::MergedFor, &self.plan.store, n);
-    }
-
-    fn resize(&self, cx: &TaskContext) -> ProcessResult {
-        self.check_n(cx);
-        let Some((from, punctuation)) = self.resizing.take() else {
-            return Ok(());
-        };
-        let rows = self
-            .results
-            .range(Some(&from), None, false)
-            .take(LISTS_RESIZED_PER_STEP + 1);
-        let rows: Vec<_> = self.map_error(rows.collect())?;
-        for row in rows.iter().take(LISTS_RESIZED_PER_STEP) {
-            let result = self.map_error(self.merge(&row.key))?;
-            // If the group's key was migrated to another encoding, no lists are found. Keep the stored result then.
-            if *result != *row.value && !result.is_empty() {
-                let key = encode::decode(&self.plan.store, self.results.name(), &self.plan.key, &row.key)?;
-                let origin = (row.timestamp, cx.no_headers());
-                cx.in_deferred_result(&row.key, || {
-                    let emitted = self.emit(cx, (&key, &row.key), &result, origin);
-                    emitted.or_else(|error| cx.operator_failed(error, origin.0, origin.1))
-                })?;
-            }
-        }
-        match rows.get(LISTS_RESIZED_PER_STEP) {
-            Some(next) => *self.resizing.borrow_mut() = Some((next.key.to_vec(), punctuation)),
-            None => punctuation.cancel(),
-        }
-        self.record_n(cx);
-        Ok(())
+        let key = encode::decode(&self.plan.store, self.results.name(), &self.plan.key, &row.key)?;
+        let origin = (row.timestamp, cx.no_headers());
+        let emitted = self.emit(cx, (&key, &row.key), &result, origin);
+        emitted.or_else(|error| cx.operator_failed(error, origin.0, origin.1))
     }
 
     /// Returns the serialized result of a group.
@@ -167,7 +107,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         let (node, mut group, mut old) = (&self.plan.store, Vec::new(), Vec::new());
         write_key(&*self.plan.key, record.key, &mut group).map_err(|e| faults::write("group", node, e))?;
         let (partition, list) = parse_message(record.value).map_err(|e| faults::read(node, e.into()))?;
-        self.check_n(cx);
+        self.resize.check_n(cx);
         let context = cx.update_context(record.timestamp, record.headers);
         let row_key = [&prefix_of(&group)[..], &partition].concat();
         self.map_error(

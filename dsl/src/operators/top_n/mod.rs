@@ -6,7 +6,8 @@ mod growth;
 mod index;
 mod local;
 mod merge;
-mod rank;
+pub(super) mod rank;
+pub(super) mod resize;
 
 use std::sync::Arc;
 
