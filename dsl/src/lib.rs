@@ -29,7 +29,7 @@ pub mod prelude {
         driver::TopologyTestDriver,
         engine::{BoxError, Handlers, LogAndContinue, LogAndFail, OffsetReset, PunctuationType, Record},
         grouped::{CogroupedKStream, KGroupedStream, KGroupedTable, SessionWindowedKStream, TimeWindowedKStream},
-        operators::{Branches, Feature, FeatureColumns, FeatureError, Features, Processing, Rolling},
+        operators::{Branches, Feature, FeatureColumns, FeatureError, Features, Processing, Rolling, Top},
         options::{BufferConfig, Grouped, Joined, Materialized, StreamJoined, Suppressed, TableJoined},
         processor::{
             FixedKeyContext, FixedKeyProcessor, FixedKeyRecord, Processor, ProcessorContext, Punctuation, Schedule,

@@ -22,7 +22,7 @@ pub(crate) enum Mark {
     Log,
     /// Per operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
     BackfillProgress,
-    /// Per `top_n` operator: the N of its stored results, or 0 while the results are being recomputed for a new N.
+    /// Per ranking: the N of its stored results, or 0 while the results are being recomputed for a new N.
     MergedFor,
     /// Used after state has moved to more partitions. One mark per store has the old partition count. One mark per
     /// store and old partition has the old task's [emit position](super::inherited).

@@ -8,6 +8,7 @@ mod rolling;
 mod session;
 mod stream;
 mod table;
+mod top_values;
 pub(crate) mod window_kind;
 mod windowed;
 

@@ -38,14 +38,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         output: impl Fn(&V, &Features) -> W + Send + Sync + 'static,
     ) -> KStream<K, W> {
         let (name, key) = (features.name().clone(), self.key_serde());
-        let saved_name_counter = self.builder().borrow().counter;
-        let parent = self.partitioned(&name);
+        let parent = self.partitioned_for_named(&name);
         let mut builder = self.builder().borrow_mut();
-        // The repartition nodes have explicit names and need no numbers. Reset the counter of generated names, so that
-        // adding `rolling` to a topology does not rename the operators and stores that follow.
-        builder.counter = saved_name_counter;
-        builder.keyed_operators.push(name.clone());
-        builder.check_name(&name);
         if let Some(problem) = features.problem() {
             builder.invalid_argument(&name, problem);
         }

@@ -559,6 +559,19 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         }
         self.repartition(store)
     }
+    /// Returns the input of an operator that always has an explicit name.
+    #[track_caller]
+    pub(super) fn partitioned_for_named(&self, name: &Arc<str>) -> KStream<K, V> {
+        let saved_name_counter = self.builder().borrow().counter;
+        let parent = self.partitioned(name);
+        let mut builder = self.builder().borrow_mut();
+        // The repartition nodes have explicit names and need no numbers. Reset the counter of generated names, so that
+        // adding the operator to a topology does not rename the operators and stores that follow.
+        builder.counter = saved_name_counter;
+        builder.keyed_operators.push(name.clone());
+        builder.check_name(name);
+        parent
+    }
     #[track_caller]
     fn repartition(&self, name: &str) -> KStream<K, V> {
         implicit_repartition(&self.stream, name, self.grouped.key.clone(), self.grouped.value.clone())

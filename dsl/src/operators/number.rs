@@ -1,4 +1,4 @@
-//! The number types and the errors of rolling features and `top_n`.
+//! The number types and the errors of rolling features and rankings.
 use std::sync::Arc;
 
 use crate::serde::DefaultSerde;
@@ -46,7 +46,7 @@ numeric! {
     Option<f64> => f64, Float, true;
 }
 
-/// The reason that `rolling` or `top_n` rejected a record. The processing handler receives it as the source of an error
+/// The reason that `rolling` or a ranking rejected a record. The processing handler receives it as the source of an error
 /// of kind `InvalidArgument`. Each variant has the name of the feature or ranking.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -57,10 +57,13 @@ pub enum FeatureError {
     /// A sum does not fit its type.
     #[error("the sum for `{0}` overflows; use a larger unit, or filter out implausible values")]
     Overflow(Arc<str>),
-    /// A value for `distinct` or `last` is longer than 1,024 bytes.
+    /// A value for `distinct`, `last` or `top_values` is longer than 1,024 bytes.
     #[error("the value for `{0}` is longer than 1,024 bytes; use a hash or an ID instead")]
     TooLong(Arc<str>),
-    /// The magnitude of a number for a variance, a quantile or a decayed feature exceeds 1e19.
+    /// The magnitude of a number for a variance, a quantile, a decayed feature or `top_values` exceeds 1e19.
     #[error("the number for `{0}` is beyond 1e19; use a larger unit, or filter out implausible values")]
     TooLarge(Arc<str>),
+    /// A weight for `top_values` is negative.
+    #[error("the weight for `{0}` is negative; return None to leave such a record out, or use aggregate and top_n")]
+    Negative(Arc<str>),
 }

@@ -55,6 +55,8 @@ pub(crate) struct StoreBuilder {
     /// Whether the operator produces its output again if a crash leaves the changelog ahead of that output. Its changes
     /// are then logged immediately, without waiting for the output to be acknowledged.
     pub(crate) repeats_output: bool,
+    /// Whether the rows are the scores of `top_values`.
+    pub(crate) has_scores: bool,
     /// The serde of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<super::keys::AnySerde>,
 }
@@ -80,6 +82,7 @@ impl StoreBuilder {
             lead_ms: None,
             forwards_expiry: false,
             repeats_output: false,
+            has_scores: false,
             timer_keys: None,
         }
     }

@@ -25,7 +25,8 @@ impl ChangelogOrder {
     /// Returns `None` if the store's changes can be logged immediately.
     pub(super) fn of(store: &StoreBuilder, nodes: &[Node], stores: &[StoreBuilder]) -> Option<Self> {
         let mut users = store_users(nodes, &store.spec.name);
-        let (writer, has_timers) = (users.next()?, store.timer_keys.is_some());
+        // Scores are logged like timers, because only the expiry of its score removes a value from a list.
+        let (writer, has_timers) = (users.next()?, store.timer_keys.is_some() || store.has_scores);
         let has_effects =
             users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
         (has_effects && !store.repeats_output).then(|| Self {
@@ -61,7 +62,7 @@ fn find_affected_stores(store: &Arc<str>, nodes: &[Node], stores: &[StoreBuilder
     for n in reachable(store_owner(nodes, store)?, |n| dependents(nodes, n)) {
         let is_async = async_settings(&nodes[n]).is_some();
         for other in owned_stores(nodes, n).filter_map(|name| stores.iter().find(|other| other.spec.name == *name)) {
-            if is_async || other.timer_keys.is_some() || other.spec.kind == StoreKind::Suppress {
+            if is_async || other.timer_keys.is_some() || other.has_scores || other.spec.kind == StoreKind::Suppress {
                 return None;
             }
             affected.extend(Some(other.spec.name.clone()).filter(|name| name != store));

@@ -68,7 +68,8 @@ fn ranked_windows(nodes: &[Node], store: &StoreBuilder, owner: usize) -> Option<
     };
     // A span of 0 stands for unlimited windows.
     let expires = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.is_window && timing.span_ms != Some(0));
-    (store.settings.kind() == Kind::Ranking && reachable(owner, tables).iter().any(expires)).then(|| {
+    let ranks_table = store.settings.kind() == Kind::Ranking && !store.has_scores;
+    (ranks_table && reachable(owner, tables).iter().any(expires)).then(|| {
         let text = format!(
             "{} keeps and ranks windows after they have expired; before top_n, add \
              `.to_stream().to_table_opt_with(Materialized::named(..).ttl(..))`",
