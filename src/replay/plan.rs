@@ -132,7 +132,9 @@ impl Plan {
             }
             _ => None,
         };
-        self.topics.iter().enumerate().filter_map(input).collect()
+        let mut inputs = Vec::from_iter(self.topics.iter().enumerate().filter_map(input));
+        inputs.sort_by_key(|(.., source)| self.topology.order_plan().position_in_lane(&sources[source.0 as usize]));
+        inputs
     }
 
     fn add_topic(&mut self, name: &str) -> &mut Topic {

@@ -126,7 +126,7 @@ impl<'a> Worker<'a> {
             unreachable!("the task was just opened")
         };
         for batch in job.batches {
-            let input = topics.partition_point(|topic| *topic < batch.topic);
+            let input = topics.iter().take_while(|topic| **topic != batch.topic).count();
             batch
                 .rows
                 .for_each(|row| task.receive(input, row.stamp(), row.writer(), row.record()))?;

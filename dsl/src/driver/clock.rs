@@ -70,7 +70,7 @@ impl DriverClock {
                 lane,
                 is_internal: matches!(topic, TopicRef::Internal(_)),
                 lanes: reader.map_or(lanes.len(), |index| index + 1),
-                input: plan.sources.iter().position(|other| other == topic),
+                input: plan.position_in_lane(topic),
                 writers: (0..lanes.len()).map(|lane| Some(writer(lane)?.0)).collect(),
             }
         };

@@ -13,29 +13,26 @@ use crate::{
     topology::{GraphNode, TopologyWriter, global_joins::ReadsGlobal},
 };
 
-use super::row_join::{Joiner, Lookup, LookupResult, RowJoin, inner_joiner};
+use super::{
+    join_many::{Keys, limited_keys},
+    row_join::{Joiner, Lookup, LookupResult, RowJoin, inner_joiner},
+};
 
 type Selector<K, V, KT> = Arc<dyn Fn(&K, &V) -> Result<Option<KT>, BoxError> + Send + Sync>;
 
-/// Looks up rows by a key that is derived from the record.
-struct SelectedKey<K, V, KT, VT> {
+/// Reads the rows of a global table.
+struct GlobalRows<KT, VT> {
     node: Arc<str>,
-    selector: Selector<K, V, KT>,
     key: SharedSerde<KT>,
     table: Rc<dyn ValueGetter<KT, VT>>,
     is_versioned: bool,
 }
-impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
-    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<LookupResult<VT>, Box<ProcessError>> {
-        let selected = cx.try_call(&self.node, || (self.selector)(record.key, record.value))?;
-        let Some(key) = selected.filter(|key| !self.key.is_null(key)) else {
-            return Ok(LookupResult::NoKey);
-        };
-        if self.is_versioned && cx.versions.may_be_missing_at(record.timestamp) {
+impl<KT, VT> GlobalRows<KT, VT> {
+    fn get(&self, cx: &TaskContext, key: &KT, timestamp: i64) -> Result<Option<VT>, Box<ProcessError>> {
+        if self.is_versioned && cx.versions.may_be_missing_at(timestamp) {
             let message = format!(
-                "an operator has moved a record to the time {}, for which the global table may still lack a version; \
-                 repartition before the join, so that the record can wait",
-                record.timestamp
+                "an operator has moved a record to the time {timestamp}, for which the global table may still lack a version; \
+                 repartition before the join, so that the record can wait"
             );
             return Err(ProcessError::new(
                 ProcessErrorKind::InvalidTimestamp,
@@ -43,8 +40,36 @@ impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
                 message,
             ));
         }
-        let row = self.table.get_as_of(cx, &key, None, record.timestamp)?;
-        Ok(LookupResult::Row(row.map(|(value, _)| value)))
+        Ok(self.table.get_as_of(cx, key, None, timestamp)?.map(|(value, _)| value))
+    }
+}
+
+struct SelectedKey<K, V, KT, VT>(Selector<K, V, KT>, GlobalRows<KT, VT>);
+impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
+    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<LookupResult<VT>, Box<ProcessError>> {
+        let Self(selector, rows) = self;
+        let selected = cx.try_call(&rows.node, || selector(record.key, record.value))?;
+        match selected.filter(|key| !rows.key.is_null(key)) {
+            Some(key) => rows.get(cx, &key, record.timestamp).map(LookupResult::Row),
+            None => Ok(LookupResult::NoKey),
+        }
+    }
+}
+
+struct SelectedKeys<K, V, KT, VT>(Keys<K, V, KT>, GlobalRows<KT, VT>);
+impl<K, V, KT, VT> Lookup<K, V, Vec<Option<VT>>> for SelectedKeys<K, V, KT, VT> {
+    fn find(
+        &self,
+        cx: &TaskContext,
+        record: &Record<'_, K, V>,
+    ) -> Result<LookupResult<Vec<Option<VT>>>, Box<ProcessError>> {
+        let Self(selector, rows) = self;
+        let keys = cx.try_call(&rows.node, || selector(record.key, record.value))?;
+        let found = keys.iter().map(|key| match rows.key.is_null(key) {
+            true => Ok(None),
+            false => rows.get(cx, key, record.timestamp),
+        });
+        Ok(LookupResult::Row(Some(found.collect::<Result<_, _>>()?)))
     }
 }
 
@@ -285,6 +310,44 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let joiner: Joiner<K, V, VT, VR> = Arc::new(move |k, v, row| joiner(k, v, row).map_err(Into::into));
         self.add_global_join(table, selector(key), joiner, &named.into(), true)
     }
+    /// Like [`join_many`](Self::join_many), for a global table. It needs no topic or store.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let banks = builder.global_table::<i64, String>("banks");
+    /// let transfers = builder.stream::<i64, i64>("transfers");
+    /// transfers.join_many_global(&banks, |from, to| [*from, *to], |_, banks| format!("{banks:?}")).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.input("banks", I64Serde, StringSerde)?.pipe(2, "north")?;
+    /// driver.pipe("transfers", 1_i64, 2_i64)?;
+    /// assert_eq!(driver.read::<i64, String>("out")?, [(1, r#"[None, Some("north")]"#.to_owned())]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn join_many_global<KT: 'static, VT: 'static, VR: 'static, I: IntoIterator<Item = KT>>(
+        &self,
+        table: &GlobalKTable<KT, VT>,
+        keys: impl Fn(&K, &V) -> I + Send + Sync + 'static,
+        joiner: impl Fn(&V, &[Option<VT>]) -> VR + Send + Sync + 'static,
+    ) -> KStream<K, VR> {
+        let (name, keys) = (
+            self.next_name(&Named::default(), "KSTREAM-JOINMANY-"),
+            limited_keys(keys),
+        );
+        let joiner =
+            inner_joiner(move |_: &K, value: &V, rows: &Vec<Option<VT>>| Ok::<_, BoxError>(joiner(value, rows)));
+        self.add_global_lookup(
+            name,
+            table,
+            move |rows| SelectedKeys(keys.clone(), rows),
+            joiner,
+            None,
+            true,
+        )
+    }
 
     #[track_caller]
     fn add_global_join<KT: 'static, VT: 'static, VR: 'static>(
@@ -297,16 +360,34 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         // Kafka Streams uses this prefix for inner joins too.
         let name = self.next_name(named, "KSTREAM-LEFTJOIN-");
+        let value = self
+            .value_serde
+            .clone()
+            .or_else(|| self.builder.borrow().default_serde::<V>());
+        self.builder.borrow_mut().check_not_always_null(&name, value.as_ref());
+        let lookup = move |rows| SelectedKey(selector.clone(), rows);
+        self.add_global_lookup(name, table, lookup, joiner, value, is_left_join)
+    }
+
+    /// The join drops the values that are null for the serde `value`.
+    #[track_caller]
+    fn add_global_lookup<KT: 'static, VT: 'static, Row: 'static, VR: 'static, L: Lookup<K, V, Row> + 'static>(
+        &self,
+        name: Arc<str>,
+        table: &GlobalKTable<KT, VT>,
+        lookup: impl Fn(GlobalRows<KT, VT>) -> L + Clone + Send + Sync + 'static,
+        joiner: Joiner<K, V, Row, VR>,
+        value: Option<SharedSerde<V>>,
+        is_left_join: bool,
+    ) -> KStream<K, VR> {
         let mut builder = self.builder.borrow_mut();
-        let value = self.value_serde.clone().or_else(|| builder.default_serde::<V>());
-        builder.check_not_always_null(&name, value.as_ref());
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
         let (store, is_versioned) = (table.store.clone(), table.is_versioned);
         if is_versioned && !is_left_join {
             builder.history.versioned_joins.insert(name.clone());
         }
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let (getter, selector, key) = (getter.clone(), selector.clone(), key.clone());
+            let (getter, lookup, key) = (getter.clone(), lookup.clone(), key.clone());
             let (joiner, value) = (joiner.clone(), value.clone());
             let factory = factory(move |scope| {
                 let node = scope.name().clone();
@@ -315,13 +396,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     node: node.clone(),
                     is_left_join,
                     value: value.clone(),
-                    lookup: SelectedKey {
+                    lookup: lookup(GlobalRows {
                         node,
-                        selector: selector.clone(),
                         key: key.clone(),
                         table: getter(scope)?,
                         is_versioned,
-                    },
+                    }),
                     joiner: joiner.clone(),
                     children: scope.children()?,
                 }))

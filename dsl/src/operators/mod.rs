@@ -14,6 +14,7 @@ mod global_join;
 mod global_table;
 mod global_versions;
 mod grace_join;
+mod join_many;
 mod key_pair;
 mod keyed;
 pub(crate) mod late;

@@ -235,6 +235,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 let problem = "a join with a grace period needs a table with history: make it versioned";
                 builder.invalid_argument(&name, problem);
             }
+            if joined.own_updates.is_some() {
+                builder.invalid_argument(
+                    &name,
+                    "with a grace period, timestamps select the row: remove own_updates",
+                );
+            }
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
             let reuse_key_bytes = joined.key.is_none() && stream.key_serde.is_some();
@@ -243,7 +249,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let key_serde = joined.key.or_else(|| stream.key_serde.clone());
         let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().collect();
         let copartitioned: Vec<_> = sources.iter().cloned().collect();
-        let in_buffer = buffer.clone();
+        let (in_buffer, own_updates) = (buffer.clone(), joined.own_updates);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(view) = view.clone() else { return };
             let (joiner, key, value, get) = (joiner.clone(), key.clone(), value.clone(), view.factory);
@@ -271,23 +277,17 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             if let Some(buffer) = &in_buffer {
                 buffer.write(name, &view.stores, writer);
             }
-            for store in &view.stores {
-                writer.connect(name, store);
-            }
+            view.stores.iter().for_each(|store| writer.connect(name, store));
+            writer
+                .own_updates
+                .extend(own_updates.map(|own| (name.clone(), Some(own))));
             writer.copartition(&copartitioned);
         };
         let mut node = GraphNode::new(name.clone(), write);
         node.joins_null_keys = left;
-        let node = builder.add(&[stream.node], node);
-        KStream {
-            builder: stream.builder.clone(),
-            node,
-            name,
-            key_serde,
-            value_serde: None,
-            sources: Arc::new(sources),
-            repartition_required: false,
-        }
+        let mut result = stream.derived(builder.add(&[stream.node], node), name, stream.new_value());
+        (result.key_serde, result.sources) = (key_serde, Arc::new(sources));
+        result
     }
 
     /// Returns this stream, repartitioned if its key may have changed.

@@ -7,6 +7,7 @@ use super::store_options::store_options;
 use crate::{
     serde::{Serde, SharedSerde, serde_options},
     stream::Named,
+    topology::OwnUpdates,
     window::whole_millis,
 };
 
@@ -17,6 +18,7 @@ pub struct Joined<K, V> {
     pub(crate) value: Option<SharedSerde<V>>,
     /// The grace period in milliseconds: how long a stream record is buffered before it is joined with the table.
     pub(crate) grace_ms: Option<i64>,
+    pub(crate) own_updates: Option<OwnUpdates>,
 }
 impl<K, V> Default for Joined<K, V> {
     fn default() -> Self {
@@ -25,6 +27,7 @@ impl<K, V> Default for Joined<K, V> {
             key: None,
             value: None,
             grace_ms: None,
+            own_updates: None,
         }
     }
 }
@@ -97,6 +100,28 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace_ms = Some(whole_millis(grace));
+        self
+    }
+    /// States whether a record sees its own updates, if the table derives from the same input as the stream. It needs
+    /// an exact or ordered topology, and excludes a grace period. By default, the order of declaration decides.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let payments = builder.stream::<String, i64>("in");
+    /// let (counts, before) = (payments.group_by_key().count(), Joined::new().own_updates(OwnUpdates::Excluded));
+    /// payments.left_join_with(&counts, |_, _, count| count.copied().unwrap_or(0), before).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// let input = driver.input("in", StringSerde, I64Serde)?;
+    /// input.pipe("card", 5)?;
+    /// input.pipe("card", 7)?;
+    /// assert_eq!(driver.output("out", StringSerde, I64Serde)?.read_values()?, [0, 1]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn own_updates(mut self, own_updates: OwnUpdates) -> Self {
+        self.own_updates = Some(own_updates);
         self
     }
 }

@@ -24,6 +24,10 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildErro
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
     let analysis = super::Analysis::new(&mut writer, &mut subtopologies);
+    if !writer.violations.is_empty() {
+        let violations = writer.violations;
+        return Err(BuildError { violations });
+    }
     let warnings = writer.judge_hazards()?;
     Ok(Topology {
         merges: Arc::default(),

@@ -43,6 +43,7 @@ use std::{collections::HashMap, sync::Arc};
 use crate::engine::{GraphOptions, GraphPart, ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
 
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
+pub use analysis::own_updates::OwnUpdates;
 #[doc(hidden)]
 pub use analysis::{
     changelog_order::ChangelogOrder,

@@ -168,6 +168,8 @@ pub(crate) enum Role {
     FlatMapValues,
     /// Filters a stream or changes its keys, so that the last record of a key may not be its last result.
     Selects,
+    /// Collects the rows for `join_many`. Its store has no keys of the user.
+    JoinMany,
     /// Computes rolling features.
     Rolling,
     /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.

@@ -33,6 +33,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) copartitioned: Vec<Copartition>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
+    /// The nodes that read a table for a join and state `own_updates`, or may have to.
+    pub(crate) own_updates: Vec<(Arc<str>, Option<super::OwnUpdates>)>,
     pub(crate) requests: Vec<super::requests::RequestSource>,
     pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
     pub(crate) config: TopologyConfig,

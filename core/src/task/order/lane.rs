@@ -40,7 +40,7 @@ impl LanePosition {
 pub(super) struct Lane {
     /// The lane's index in the order plan.
     pub(super) number: usize,
-    /// Indices of the task's inputs, in declaration order.
+    /// Indices of the task's inputs, in the order of the plan.
     pub(super) inputs: Vec<usize>,
     /// Whether any operator of the lane is driven by the clock.
     pub(super) has_due_work: bool,

@@ -85,7 +85,7 @@ pub struct ReplayTask {
 type AfterStep<'a> = &'a dyn Fn(&ReplayTask) -> Result<()>;
 
 impl ReplayTask {
-    /// Creates a task. `collector` must be the graph's collector. The inputs of a lane must be in declaration order.
+    /// Creates a task. `collector` must be the graph's collector. The inputs of a lane must be in its planned order.
     pub fn new(
         name: Arc<str>,
         graph: TaskGraph,

@@ -7,6 +7,7 @@ mod hazards;
 pub(super) mod keyed_inputs;
 pub(super) mod ordering;
 mod outputs;
+pub(super) mod own_updates;
 pub(super) mod routes;
 pub(super) mod time_dependence;
 pub(super) mod time_flow;
@@ -39,7 +40,8 @@ impl Analysis {
     /// Also adds hazards to `writer`, and extends the retention of stores whose clocks lag.
     pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology]) -> Self {
         let time = TimeFlow::new(&writer.nodes, &writer.stores);
-        let order = ordering::plan(writer, subtopologies, &time);
+        let mut order = ordering::plan(writer, subtopologies, &time);
+        own_updates::apply(writer, &mut order);
         writer.hazards.extend(hazards::find(writer, &order));
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);

@@ -36,6 +36,7 @@ pub struct OrderPlan {
 #[derive(Debug)]
 pub struct Lane {
     pub subtopology: u32,
+    /// Records with equal stamps are processed in the order of these topics.
     pub topics: Vec<TopicRef>,
     /// Whether the sub-topology has time-triggered results, async calls or a custom processor.
     pub acts_on_time: bool,
@@ -66,6 +67,14 @@ impl OrderPlan {
     /// Returns the index of the lane that reads a topic.
     pub fn lane_of(&self, topic: &TopicRef) -> Option<usize> {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
+    }
+
+    /// Returns the position of a topic in its lane.
+    pub fn position_in_lane(&self, topic: &TopicRef) -> Option<usize> {
+        self.lanes[self.lane_of(topic)?]
+            .topics
+            .iter()
+            .position(|other| other == topic)
     }
 
     /// Returns the writers of a topic with their IDs. Each record in the topic carries the ID of its writer.

@@ -230,7 +230,10 @@ fn check_movable(
     let mut upstream = depth_first_upstream(nodes, store_users(nodes, &spec.name).collect()).into_iter();
     let may_hash_other_bytes = match &store.keys {
         Some(keys) => matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique()),
-        None => store.settings.kind() == Kind::Processor,
+        None => {
+            store.settings.kind() == Kind::Processor
+                && store_users(nodes, &spec.name).all(|n| nodes[n].role != Role::JoinMany)
+        }
     };
     if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
         Err(Obstacle(

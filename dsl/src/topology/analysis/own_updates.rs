@@ -1,0 +1,114 @@
+//! Orders the lookups of a join before or after the table updates that have the same cause.
+//!
+//! The two paths from that cause enter the table's task through different topics, or fork within the task. The order of
+//! the topics in their lane decides in the first case, and that of the fork's children in the second.
+use std::collections::BTreeSet;
+
+use crate::topology::{
+    Hazard, OrderPlan, TopicRef, TopologyWriter,
+    node::{Node, depth_first_upstream, operator_parts, store_owner, topic_readers, with_upstream},
+};
+
+/// Whether a join sees the updates of its table that the same input record causes.
+/// See [`Joined::own_updates`](crate::options::Joined::own_updates).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OwnUpdates {
+    /// The table is updated first.
+    Included,
+    /// The table is read first, as the evaluation of a prediction requires.
+    Excluded,
+}
+
+const UNSTATED: &str = "joins a table that derives from the same input; state whether a record sees its own updates, with \
+    `Joined::named(..).own_updates(OwnUpdates::Included)` or `OwnUpdates::Excluded`";
+const IMPOSSIBLE: &str = "own_updates cannot be applied: the stream consists of the table's updates, or shares a branch or \
+    a topic with another join that needs the opposite order; join a separate branch of the table's input";
+
+/// The nodes of the table's task that lead to a lookup, and those that lead to an update with the same cause.
+struct Paths {
+    lookups: BTreeSet<usize>,
+    updates: BTreeSet<usize>,
+    writers: Vec<usize>,
+}
+
+impl Paths {
+    fn of(nodes: &[Node], lookup: usize) -> Self {
+        let owners = nodes[lookup]
+            .stores
+            .iter()
+            .filter_map(|store| store_owner(nodes, store));
+        let writers = Vec::from_iter(owners.flat_map(|owner| operator_parts(nodes, owner)));
+        let related = |own: &[usize], other: &[usize]| {
+            let causes = BTreeSet::from_iter(other.iter().flat_map(|n| with_upstream(nodes, *n)));
+            let in_task = depth_first_upstream(nodes, own.to_vec()).into_iter();
+            BTreeSet::from_iter(in_task.filter(|n| !with_upstream(nodes, *n).is_disjoint(&causes)))
+        };
+        Self {
+            lookups: related(&[lookup], &writers),
+            updates: related(&writers, &[lookup]),
+            writers,
+        }
+    }
+
+    /// Moves branches forward until those that must be first are. Returns whether they were in order already.
+    fn arrange<T>(&self, own: OwnUpdates, branches: &mut [T], node: impl Fn(&T) -> Option<usize>) -> bool {
+        let (first, second) = match own {
+            OwnUpdates::Included => (&self.updates, &self.lookups),
+            OwnUpdates::Excluded => (&self.lookups, &self.updates),
+        };
+        let is_in = |paths: &BTreeSet<usize>, branch: &T| node(branch).is_some_and(|n| paths.contains(&n));
+        let mut was_in_order = true;
+        for index in 0..branches.len() {
+            if is_in(first, &branches[index])
+                && let Some(overtaken) = branches[..index].iter().position(|branch| is_in(second, branch))
+            {
+                branches[overtaken..=index].rotate_right(1);
+                was_in_order = false;
+            }
+        }
+        was_in_order
+    }
+
+    fn apply(&self, own: OwnUpdates, nodes: &mut [Node], order: &mut OrderPlan) -> bool {
+        let mut was_in_order = own == OwnUpdates::Included || self.writers.iter().all(|n| !self.lookups.contains(n));
+        for fork in self.lookups.intersection(&self.updates) {
+            was_in_order &= self.arrange(own, &mut nodes[*fork].children, |child| Some(*child));
+        }
+        // Records of different source topics never have the same cause.
+        let reader = |topic: &TopicRef| topic_readers(nodes, topic).find(|_| matches!(topic, TopicRef::Internal(_)));
+        for lane in &mut order.lanes {
+            was_in_order &= self.arrange(own, &mut lane.topics, reader);
+        }
+        was_in_order
+    }
+}
+
+pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan) {
+    let mut stated = Vec::new();
+    for (name, own) in std::mem::take(&mut writer.own_updates) {
+        let Some(&lookup) = writer.by_name.get(&name) else {
+            continue;
+        };
+        let paths = Paths::of(&writer.nodes, lookup);
+        match own {
+            Some(_) if !writer.event_time.ordered => {
+                writer.invalid_argument(
+                    &name,
+                    "own_updates requires StreamsBuilder::exact() or EventTime::ordered()",
+                );
+            }
+            Some(own) => stated.push((name, paths, own)),
+            None if paths.lookups.is_empty() => {}
+            None => writer.hazards.push(Hazard::new(&name, format!("{name} {UNSTATED}"))),
+        }
+    }
+    // One join can disturb the order of another. Without a contradiction, each pass settles at least one.
+    for pass in 0..=stated.len() {
+        for (name, paths, own) in &stated {
+            if !paths.apply(*own, &mut writer.nodes, order) && pass == stated.len() {
+                writer.invalid_argument(name, IMPOSSIBLE);
+            }
+        }
+    }
+}
