@@ -5,7 +5,7 @@ use axum::{
     body::Bytes,
     extract::{Path, Query, State},
     http::StatusCode,
-    response::Response,
+    response::{IntoResponse, Response},
 };
 
 use super::{
@@ -19,7 +19,8 @@ use crate::{
 
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct LookupParams {
-    partition: i32,
+    /// `None` for a batch of keys.
+    partition: Option<i32>,
     /// Whether standby replicas may serve the lookup.
     #[serde(default)]
     copies: bool,
@@ -47,7 +48,12 @@ pub(super) async fn rows(
     let mut source = Source::for_store(&shared.handle.running()?.queries, &store)?;
     source.allows_standbys = params.copies;
     source.max_staleness = params.max_staleness_ms.map(Duration::from_millis);
+    let Some(partition) = params.partition else {
+        let rows = tokio::task::spawn_blocking(move || source.serve_batch(&bytes, query)).await;
+        let rows = rows.map_err(|error| ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))??;
+        return Ok(rows.into_response());
+    };
     let bytes = bytes.to_vec();
-    let (rows, freshness) = source.find_in(params.partition, &QueryKey { bytes, window }, query)?;
+    let (rows, freshness) = source.find_in(partition, &QueryKey { bytes, window }, query)?;
     Ok(with_freshness(freshness, rpc::encode(&rows)?))
 }

@@ -1,11 +1,15 @@
 //! Interactive queries as JSON: `/tables`, `/tables/NAME` and `/tables/NAME/KEY`.
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     extract::{Path, Query, State},
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use serde_json::value::RawValue;
 
 use super::{
     json,
@@ -13,10 +17,11 @@ use super::{
     service::Shared,
 };
 use crate::{
-    dsl::store::QueryKey,
+    dsl::{serde::RowText, store::QueryKey},
     queries::{
         Freshness,
         lookup::{FoundRow, KeyQuery},
+        result::{Found, freshness_of},
         scan::RawScan,
         source::Source,
     },
@@ -61,18 +66,28 @@ impl Scope {
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Selection {
     limit: Option<usize>,
-    /// The key to look up. This parameter is for keys that cannot be part of a URL path, such as the empty key.
-    key: Option<String>,
+    /// Whether the response is an array, also for fewer than two `key` parameters.
+    #[serde(default)]
+    many: bool,
 }
 
 pub(super) async fn scan_or_lookup(
     State(shared): State<Shared>,
     Path(store): Path<String>,
-    Query(Selection { limit, key }): Query<Selection>,
+    Query(Selection { limit, many }): Query<Selection>,
+    Query(parameters): Query<Vec<(String, String)>>,
     times: Query<Times>,
     scope: Query<Scope>,
 ) -> Result<Response, ErrorResponse> {
-    match key {
+    let mut keys = Vec::from_iter(
+        parameters
+            .into_iter()
+            .filter_map(|(name, value)| (name == "key").then_some(value)),
+    );
+    if many || keys.len() > 1 {
+        return lookup_keys(Lookup::new(&shared, store, &times, &scope)?, &keys).await;
+    }
+    match keys.pop() {
         Some(key) => lookup_key(State(shared), Path((store, key)), times, scope).await,
         None if times.as_of.or(times.from).or(times.to).is_some() => Err(ErrorResponse(
             StatusCode::BAD_REQUEST,
@@ -144,63 +159,115 @@ pub(super) async fn lookup_key(
     Query(times): Query<Times>,
     Query(scope): Query<Scope>,
 ) -> Result<Response, ErrorResponse> {
-    shared.check_queries_enabled()?;
-    let queries = shared.handle.running()?.queries.clone();
-    let source = scope.apply(Source::for_store(&queries, &store)?)?;
-    let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
-    let bytes = source.in_application(|| text.key_bytes(&key)).map_err(|error| {
-        let what = format!("{key:?} is no key of store `{store}`: {error}");
-        ErrorResponse(StatusCode::BAD_REQUEST, what)
-    })?;
-    let has_windows = matches!(
-        source.kind(),
-        Some(StoreKind::Window { .. } | StoreKind::Session { .. })
-    );
-    let query = match (times.as_of, times.from.or(times.to)) {
-        (Some(time), None) => KeyQuery::AsOf(time),
-        (None, None) if !has_windows => KeyQuery::Latest,
-        (None, _) => KeyQuery::Windows(times.from.unwrap_or(0), times.to.unwrap_or(i64::MAX)),
-        _ => {
-            return Err(ErrorResponse(
-                StatusCode::BAD_REQUEST,
-                "`as_of` excludes `from` and `to`".into(),
-            ));
-        }
+    let lookup = Lookup::new(&shared, store, &times, &scope)?;
+    let (key, deadline) = (lookup.key(&key)?, Instant::now() + LOOKUP_TIMEOUT);
+    let partition_bytes = lookup.text.partition_bytes(&key.bytes);
+    let found = lookup
+        .source
+        .find_anywhere(partition_bytes, &key, lookup.query, deadline)
+        .await?;
+    let row = lookup.to_json(&key, &found)?.map(|row| json_text(row.to_string()));
+    let absent = || {
+        ErrorResponse(
+            StatusCode::NOT_FOUND,
+            format!("store `{}` has no row for this key", lookup.store),
+        )
     };
-    let key_text = text.key_json(&bytes);
-    let key = QueryKey { bytes, window: None };
-    let (partition_bytes, deadline) = (text.partition_bytes(&key.bytes), Instant::now() + LOOKUP_TIMEOUT);
-    let (rows, freshness) = source.find_anywhere(partition_bytes, &key, query, deadline).await?;
-    let mut fields = vec![("key", key_text)];
-    match (query, &rows[..]) {
-        (KeyQuery::Windows(..), rows) => {
-            let window = |row: &FoundRow| {
-                let end = row.to_ms.map_or("null".into(), |end| end.to_string());
-                json::object([
-                    ("start", row.from_ms.to_string()),
-                    ("end", end),
-                    ("value", text.value_json(&row.value)),
-                ])
-            };
-            fields.push((
-                "windows",
-                json::text(&rows.iter().map(window).collect::<Result<Vec<_>, _>>()?)?,
-            ));
-        }
-        (_, [row, ..]) => {
-            fields.push(("value", text.value_json(&row.value)));
-            fields.extend((row.from_ms >= 0).then(|| ("timestamp", row.from_ms.to_string())));
-        }
-        (_, []) => {
-            let what = format!("store `{store}` has no row for this key");
-            return Ok(with_freshness(freshness, ErrorResponse(StatusCode::NOT_FOUND, what)));
-        }
+    Ok(with_freshness(found.1, row.ok_or_else(absent)))
+}
+
+/// Returns an array with the row of each key, or `null`.
+async fn lookup_keys(lookup: Lookup, keys: &[String]) -> Result<Response, ErrorResponse> {
+    lookup.source.check_key_count(keys.len())?;
+    let keys = keys.iter().map(|key| lookup.key(key)).collect::<Result<Vec<_>, _>>()?;
+    let routed = Vec::from_iter(keys.iter().map(|key| (lookup.text.partition_bytes(&key.bytes), key)));
+    let results = lookup
+        .source
+        .find_many(&routed, lookup.query, Instant::now() + LOOKUP_TIMEOUT)
+        .await?;
+    let rows = keys.iter().zip(&results).map(|(key, found)| lookup.to_json(key, found));
+    let rows = json::text(&rows.collect::<Result<Vec<_>, _>>()?)?;
+    Ok(with_freshness(freshness_of(&results), json_text(rows)))
+}
+
+/// A query by key, without its keys.
+struct Lookup {
+    store: String,
+    source: Source,
+    text: Arc<dyn RowText>,
+    query: KeyQuery,
+}
+
+impl Lookup {
+    fn new(shared: &Shared, store: String, times: &Times, scope: &Scope) -> Result<Self, ErrorResponse> {
+        shared.check_queries_enabled()?;
+        let queries = shared.handle.running()?.queries.clone();
+        let source = scope.apply(Source::for_store(&queries, &store)?)?;
+        let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
+        let has_windows = matches!(
+            source.kind(),
+            Some(StoreKind::Window { .. } | StoreKind::Session { .. })
+        );
+        let query = match (times.as_of, times.from.or(times.to)) {
+            (Some(time), None) => KeyQuery::AsOf(time),
+            (None, None) if !has_windows => KeyQuery::Latest,
+            (None, _) => KeyQuery::Windows(times.from.unwrap_or(0), times.to.unwrap_or(i64::MAX)),
+            _ => {
+                return Err(ErrorResponse(
+                    StatusCode::BAD_REQUEST,
+                    "`as_of` excludes `from` and `to`".into(),
+                ));
+            }
+        };
+        Ok(Self {
+            store,
+            source,
+            text,
+            query,
+        })
     }
-    if let Freshness::Copy(behind) = freshness {
-        let behind = behind.map_or("null".into(), |behind| behind.as_millis().to_string());
-        fields.push(("copy_behind_ms", behind));
+
+    fn key(&self, key: &str) -> Result<QueryKey, ErrorResponse> {
+        let bytes = self
+            .source
+            .in_application(|| self.text.key_bytes(key))
+            .map_err(|error| {
+                let what = format!("{key:?} is no key of store `{}`: {error}", self.store);
+                ErrorResponse(StatusCode::BAD_REQUEST, what)
+            })?;
+        Ok(QueryKey { bytes, window: None })
     }
-    Ok(with_freshness(freshness, json_text(json::object(fields)?.to_string())))
+
+    fn to_json(&self, key: &QueryKey, (rows, freshness): &Found) -> serde_json::Result<Option<Box<RawValue>>> {
+        let (text, query) = (&self.text, self.query);
+        let mut fields = vec![("key", text.key_json(&key.bytes))];
+        match (query, &rows[..]) {
+            (KeyQuery::Windows(..), rows) => {
+                let window = |row: &FoundRow| {
+                    let end = row.to_ms.map_or("null".into(), |end| end.to_string());
+                    json::object([
+                        ("start", row.from_ms.to_string()),
+                        ("end", end),
+                        ("value", text.value_json(&row.value)),
+                    ])
+                };
+                fields.push((
+                    "windows",
+                    json::text(&rows.iter().map(window).collect::<Result<Vec<_>, _>>()?)?,
+                ));
+            }
+            (_, [row, ..]) => {
+                fields.push(("value", text.value_json(&row.value)));
+                fields.extend((row.from_ms >= 0).then(|| ("timestamp", row.from_ms.to_string())));
+            }
+            (_, []) => return Ok(None),
+        }
+        if let Freshness::Copy(behind) = freshness {
+            let behind = behind.map_or("null".into(), |behind| behind.as_millis().to_string());
+            fields.push(("copy_behind_ms", behind));
+        }
+        json::object(fields).map(Some)
+    }
 }
 
 fn no_types(store: &str) -> ErrorResponse {

@@ -132,6 +132,17 @@ impl<K, V> Local<K, V> {
         self.decode_value(self.find(self.key(key)?, KeyQuery::Latest)?)
     }
 
+    /// Like [`get`](Self::get) for each of at most 1,000 keys, in their order. The freshness is that of the stalest
+    /// value. The values are not a snapshot: a commit can fall between two of them.
+    ///
+    /// # Errors
+    /// Same as [`get`](Self::get), if any key fails. `Processing`: too many keys.
+    pub fn get_many(&self, keys: &[K]) -> Result<QueryResult<Vec<Option<V>>>> {
+        self.source.check_key_count(keys.len())?;
+        let results = keys.iter().map(|key| self.find(self.key(key)?, KeyQuery::Latest));
+        self.decode_values(results.collect::<Result<_>>()?)
+    }
+
     /// Returns the latest value of a key with its timestamp, which is -1 in stores that keep none.
     ///
     /// # Errors

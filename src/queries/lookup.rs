@@ -76,7 +76,7 @@ pub(crate) fn find(store: &CommittedStore, key: &QueryKey, query: KeyQuery) -> O
     })
 }
 
-fn new_row(from_ms: i64, to_ms: Option<i64>, value: Vec<u8>) -> FoundRow {
+pub(super) fn new_row(from_ms: i64, to_ms: Option<i64>, value: Vec<u8>) -> FoundRow {
     FoundRow { from_ms, to_ms, value }
 }
 

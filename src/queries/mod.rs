@@ -4,6 +4,8 @@
 //! - `source`, `search`: which partitions a query needs, and whether their results are complete.
 //! - `local`, `scan`: typed queries in this process; `remote` routes them to the instance that hosts the key.
 mod assembled;
+#[cfg(feature = "http")]
+pub(crate) mod batch;
 mod borrowed;
 #[cfg(feature = "http")]
 mod deferred;
@@ -12,7 +14,7 @@ pub(crate) mod lookup;
 mod preview;
 #[cfg(feature = "http")]
 pub(crate) mod remote;
-mod result;
+pub(crate) mod result;
 #[cfg(feature = "http")]
 mod routing;
 #[cfg(feature = "http")]

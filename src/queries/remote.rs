@@ -26,7 +26,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff while a task is moving.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// Limits the requests in flight for one lookup.
-const CONCURRENT_REQUESTS: usize = 16;
+pub(super) const CONCURRENT_REQUESTS: usize = 16;
 
 /// Interactive queries across all instances. Created by [`KafkaStreams::remote`](crate::KafkaStreams::remote).
 ///
@@ -117,6 +117,19 @@ impl<K, V> Remote<K, V> {
     pub async fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
         let local = self.local.get()?;
         local.decode_value(self.find(local.key(key)?, KeyQuery::Latest).await?)
+    }
+
+    /// Like [`Local::get_many`], with one concurrent request to each instance that hosts any of the keys. Absent keys
+    /// cost one more, unless [`assume_default_partitioner`](Self::assume_default_partitioner) is set.
+    ///
+    /// # Errors
+    /// Same as [`get`](Self::get), if any key fails. `Processing`: more than 1,000 keys.
+    pub async fn get_many(&self, keys: &[K]) -> Result<QueryResult<Vec<Option<V>>>> {
+        let (local, deadline) = (self.local.get()?, Instant::now() + self.timeout);
+        local.source.check_key_count(keys.len())?;
+        let keys = keys.iter().map(|key| local.key(key)).collect::<Result<Vec<_>>>()?;
+        let keys = Vec::from_iter(keys.iter().map(|key| (local.format.partition_bytes(&key.bytes), key)));
+        local.decode_values(local.source.find_many(&keys, KeyQuery::Latest, deadline).await?)
     }
 
     /// Like [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
@@ -221,7 +234,7 @@ impl Source {
     }
 
     /// Fetches the partition counts of `inputs` if they are unknown, because no task of this instance has read them.
-    async fn count_partitions(&self, inputs: &[String]) -> Result<()> {
+    pub(super) async fn count_partitions(&self, inputs: &[String]) -> Result<()> {
         if self.partition.is_none()
             && !inputs.is_empty()
             && self.queries.views.partitions(inputs).is_none()

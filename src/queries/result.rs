@@ -7,7 +7,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-use super::{Local, lookup::FoundRow};
+use super::{Local, lookup::FoundRow, search::staler};
 
 /// How up to date a query result is, relative to the committed state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +42,11 @@ impl<T> Deref for QueryResult<T> {
 /// The serialized rows of one key, and their freshness.
 pub(crate) type Found = (Vec<FoundRow>, Freshness);
 
+/// Returns the freshness of the stalest result.
+pub(crate) fn freshness_of(results: &[Found]) -> Freshness {
+    results.iter().map(|found| found.1).fold(Freshness::Current, staler)
+}
+
 pub(super) fn unreadable(store: &str, error: &crate::dsl::serde::SerdeError) -> Error {
     let what = format!("a row of store `{store}` cannot be read: {error}");
     Error::new(ErrorKind::Processing, what)
@@ -75,6 +80,13 @@ impl<K, V> Local<K, V> {
 
     pub(super) fn decode_value(&self, found: Found) -> Result<QueryResult<Option<V>>> {
         self.decode_one(found, |value, _| value)
+    }
+
+    pub(super) fn decode_values(&self, results: Vec<Found>) -> Result<QueryResult<Vec<Option<V>>>> {
+        let freshness = freshness_of(&results);
+        let values = results.into_iter().map(|found| Ok(self.decode_value(found)?.value));
+        let value = values.collect::<Result<_>>()?;
+        Ok(QueryResult { value, freshness })
     }
 
     pub(super) fn decode_timestamped(&self, found: Found) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {

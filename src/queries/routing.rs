@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How long a host may take before the next one is queried too.
-const HEDGE_DELAY: Duration = Duration::from_millis(100);
+pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(100);
 /// How long a slow host stays at the end of the query order.
 const SLOW_HOST_PENALTY: Duration = Duration::from_secs(2);
 
@@ -33,7 +33,7 @@ const SLOW_HOST_PENALTY: Duration = Duration::from_secs(2);
 pub(super) struct SlowHosts(Mutex<BTreeMap<Address, Instant>>);
 
 impl SlowHosts {
-    fn add(&self, hosts: &[Address]) {
+    pub(super) fn add(&self, hosts: &[Address]) {
         let mut slow = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slow.extend(hosts.iter().map(|host| (host.clone(), Instant::now())));
     }
@@ -47,6 +47,22 @@ impl SlowHosts {
 }
 
 impl Source {
+    /// Returns the hosts of a partition, in the order in which they are queried.
+    pub(super) fn hosts(&self, inputs: &[String], partition: i32) -> VecDeque<Address> {
+        let hosts = self.queries.owners.hosts_for(inputs, partition, self.reads_standbys());
+        self.queries.slow_hosts.move_to_end(hosts)
+    }
+
+    pub(super) fn call<'a>(&'a self, address: &'a Address) -> rpc::Call<'a> {
+        rpc::Call {
+            address,
+            store: &self.store,
+            allows_standbys: self.allows_standbys,
+            max_staleness: self.max_staleness,
+            token: self.queries.token.as_deref(),
+        }
+    }
+
     /// Queries one partition. Tries this instance first, then each host of the partition, until one succeeds.
     pub(super) async fn find_on_hosts(
         &self,
@@ -63,21 +79,14 @@ impl Source {
             result => return result,
         };
         let remote = |address: Address| async move {
-            let call = rpc::Call {
-                address: &address,
-                store: &self.store,
-                partition,
-                allows_standbys: self.allows_standbys,
-                max_staleness: self.max_staleness,
-                token: self.queries.token.as_deref(),
-            };
-            let result = rpc::lookup(&call, key, query, deadline.saturating_duration_since(Instant::now())).await;
+            let limit = deadline.saturating_duration_since(Instant::now());
+            let result = rpc::lookup(&self.call(&address), partition, key, query, limit).await;
             // Check the staleness again: the response has aged in transit, and an older peer ignores `max_staleness`.
             let result = result.and_then(|found| self.check_staleness(partition, found.1).map(|()| found));
             (address, require_conclusive(&self.store, partition, result))
         };
         let slow = &self.queries.slow_hosts;
-        let hosts = || slow.move_to_end(self.queries.owners.hosts_for(inputs, partition, self.reads_standbys()));
+        let hosts = || self.hosts(inputs, partition);
         let (mut untried, mut awaited, mut requests) = (hosts(), Vec::new(), FuturesUnordered::new());
         loop {
             if let Some(address) = untried.pop_front() {

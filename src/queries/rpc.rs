@@ -31,7 +31,7 @@ pub(crate) const STALENESS_HEADER: &str = "millstream-copy-behind-ms";
 /// The request path, which is followed by the store name.
 pub(crate) const PATH: &str = "/instance/rows/";
 /// The size limit of a response, which is ample for one key and protects against a misbehaving peer.
-const MAX_RESPONSE_BYTES: usize = 256 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 const UNKNOWN: &str = "unknown";
 const NO_END: i64 = i64::MAX;
 /// The connect timeout is short, because the tasks of an unreachable host will move elsewhere.
@@ -41,7 +41,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Call<'a> {
     pub(crate) address: &'a Address,
     pub(crate) store: &'a str,
-    pub(crate) partition: i32,
     pub(crate) allows_standbys: bool,
     pub(crate) max_staleness: Option<Duration>,
     pub(crate) token: Option<&'a str>,
@@ -60,10 +59,22 @@ fn client() -> &'static Http {
 }
 
 /// Looks a key up on another instance. Fails with `Retry` if a different instance or a later attempt may succeed.
-pub(crate) async fn lookup(call: &Call<'_>, key: &QueryKey, query: KeyQuery, limit: Duration) -> Result<Found> {
+pub(crate) async fn lookup(
+    call: &Call<'_>,
+    partition: i32,
+    key: &QueryKey,
+    query: KeyQuery,
+    limit: Duration,
+) -> Result<Found> {
+    let parameters = format!("partition={partition}&{}", query_string(query, key.window));
+    post(call, &parameters, key.bytes.clone(), limit).await
+}
+
+pub(super) async fn post(call: &Call<'_>, parameters: &str, body: Vec<u8>, limit: Duration) -> Result<Found> {
     let (host, port) = call.address;
     let unavailable = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
-    let request = request(call, key, query).map_err(|error| unavailable(format!("cannot be queried: {error}")))?;
+    let request =
+        request(call, parameters, body).map_err(|error| unavailable(format!("cannot be queried: {error}")))?;
     let exchange = async {
         let response = client().request(request).await.map_err(|error| {
             use std::error::Error as _;
@@ -130,17 +141,15 @@ fn cause(body: &[u8]) -> String {
 
 fn request(
     call: &Call<'_>,
-    key: &QueryKey,
-    query: KeyQuery,
+    parameters: &str,
+    body: Vec<u8>,
 ) -> std::result::Result<Request<Full<Bytes>>, hyper::http::Error> {
     let (host, port) = call.address;
     let mut uri = format!(
-        "http://{}{PATH}{}?partition={}&copies={}&{}",
+        "http://{}{PATH}{}?{parameters}&copies={}",
         authority(host, *port),
         escaped(call.store),
-        call.partition,
         call.allows_standbys,
-        query_string(query, key.window),
     );
     if let Some(bound) = call.max_staleness {
         uri += &format!("&max_staleness_ms={}", bound.as_millis().min(u64::MAX.into()));
@@ -149,7 +158,7 @@ fn request(
     if let Some(token) = call.token {
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
-    request.body(Full::new(Bytes::copy_from_slice(&key.bytes)))
+    request.body(Full::new(Bytes::from(body)))
 }
 
 /// Formats an advertised address as it appears in a URL.
@@ -166,7 +175,7 @@ fn escaped(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).to_string()
 }
 
-fn query_string(query: KeyQuery, window: Option<Window>) -> String {
+pub(super) fn query_string(query: KeyQuery, window: Option<Window>) -> String {
     let (ask, from, to) = match (query, window) {
         (KeyQuery::Latest, None) => return "ask=latest".into(),
         (KeyQuery::Latest, Some(window)) => ("window", window.start, window.end),
@@ -218,7 +227,7 @@ pub(crate) fn encode(rows: &[FoundRow]) -> Result<Vec<u8>> {
 }
 
 /// Decodes the rows of a response, or returns `None` if it is malformed.
-fn decode(mut bytes: &[u8]) -> Option<Vec<FoundRow>> {
+pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<FoundRow>> {
     let mut rows = Vec::new();
     while !bytes.is_empty() {
         let (from, rest) = bytes.split_first_chunk::<8>()?;

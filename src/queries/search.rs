@@ -92,9 +92,10 @@ pub(super) fn is_unavailable(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NotHere | ErrorKind::Retry)
 }
 
+/// An unknown staleness is the worst.
 pub(super) fn staler(a: Freshness, b: Freshness) -> Freshness {
     match (a, b) {
-        (Freshness::Copy(a), Freshness::Copy(b)) => Freshness::Copy(a.max(b)),
+        (Freshness::Copy(a), Freshness::Copy(b)) => Freshness::Copy(a.zip(b).map(|(a, b)| a.max(b))),
         (Freshness::Current, other) | (other, Freshness::Current) => other,
     }
 }

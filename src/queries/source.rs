@@ -25,6 +25,9 @@ use crate::{
 /// time spans several heartbeat intervals.
 const MIN_OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The number of keys in one query.
+const MAX_KEYS: usize = 1_000;
+
 /// Where the rows are stored.
 #[derive(Clone, Debug)]
 pub(super) enum StoreLocation {
@@ -111,6 +114,17 @@ impl Source {
         let mut all = self.queries.topology.all_stores();
         all.find(|known| known.spec.name == self.store)
             .map(|known| &known.spec.kind)
+    }
+
+    pub(crate) fn check_key_count(&self, count: usize) -> Result<()> {
+        if count <= MAX_KEYS {
+            return Ok(());
+        }
+        let what = format!(
+            "a query of store `{}` has {count} keys, and the limit is {MAX_KEYS}",
+            self.store
+        );
+        Err(Error::new(ErrorKind::Processing, what).advised("split the keys into several queries"))
     }
 
     /// Returns the partition in which a key is looked up first.
