@@ -15,6 +15,7 @@ mod windowed;
 pub use cogrouped::CogroupedKStream;
 pub use cogrouped_windowed::{SessionWindowedCogroupedKStream, TimeWindowedCogroupedKStream};
 pub use definition::WindowDefinition;
+pub use rolling::RollingKStream;
 pub use session::SessionWindowedKStream;
 pub use stream::KGroupedStream;
 pub use table::KGroupedTable;

@@ -28,7 +28,7 @@ mod process;
 mod process_values;
 mod repartition;
 mod requests;
-mod rolling;
+pub(crate) mod rolling;
 mod row_join;
 mod select_key;
 pub(crate) mod session_aggregate;
@@ -67,6 +67,6 @@ pub(crate) use repartition::{implicit_repartition, repartition_topic, skip_repar
 pub use requests::Replies;
 #[doc(hidden)]
 pub use requests::headers as request_headers;
-pub use rolling::{Feature, FeatureColumns, Features, Rolling};
+pub use rolling::{Feature, FeatureColumns, FeatureScope, Features, Rolling};
 pub use split::Branches;
 pub use top_values::Top;

@@ -5,7 +5,7 @@ use super::{
     columns::{Cell, Columns},
     features::{Feature, Features},
     histogram::Histogram,
-    layout::{Input, Plan},
+    layout::{Frame, Input, Plan},
     partial::{Fold, Folded, Kind, List, Op, downcast_folded, put_float, put_int, put_with},
     rows::{Result, RollingError},
     statistics::Moments,
@@ -31,6 +31,17 @@ const MAX_MAGNITUDE: f64 = 1e19;
 /// writes only the extracted value. Returns `false` if the aggregation ignores the record.
 pub(super) type Extract<V> = Box<dyn Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync>;
 
+/// Appends one field for each extractor, which is null if its aggregation ignores the record.
+pub(super) fn extract_all<V>(extractors: &[Extract<V>], record: &V, out: &mut Vec<u8>) -> Result<()> {
+    let mut input = Vec::new();
+    for extract in extractors {
+        input.clear();
+        let is_present = extract(record, &mut input)?;
+        put_field(is_present.then_some(&input), out);
+    }
+    Ok(())
+}
+
 pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
 
 /// Defines the features that [`KGroupedStream::rolling`](crate::grouped::KGroupedStream::rolling) computes for records
@@ -43,6 +54,8 @@ pub struct Rolling<V> {
     pub(super) plan: Plan,
     pub(super) extractors: Vec<Extract<V>>,
     pub(super) emit_predicate: Option<Predicate<V>>,
+    /// The options of the current [`FeatureScope`](super::FeatureScope).
+    pub(super) frame: Frame,
 }
 
 impl<V: 'static> Rolling<V> {
@@ -54,16 +67,19 @@ impl<V: 'static> Rolling<V> {
             tile: 1,
             exact_up_to: i64::MAX,
             inputs: Vec::new(),
+            other_owners: Vec::new(),
             columns: Columns::default(),
         };
         Self {
             plan,
             extractors: Vec::new(),
             emit_predicate: None,
+            frame: Frame::default(),
         }
     }
 
     /// Sets how far a record may be behind the newest record of its partition. Older ones are late. Default: one hour.
+    /// A record without a result, such as a label, may be older by the longest horizon.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.plan.grace = whole_millis(grace);
@@ -72,7 +88,7 @@ impl<V: 'static> Rolling<V> {
 
     /// Rounds the start of each horizon that is longer than `exact_up_to` down to a multiple of `size`. Records that
     /// are too old for the shorter horizons are merged into *tiles*, which each cover `size`. By default, all horizons
-    /// are exact.
+    /// are exact. A [delay](Self::delayed) counts towards the length.
     #[must_use]
     pub fn tiles(mut self, size: Duration, exact_up_to: Duration) -> Self {
         (self.plan.tile, self.plan.exact_up_to) = (whole_millis(size), whole_millis(exact_up_to));
@@ -362,11 +378,13 @@ impl<V: 'static> Rolling<V> {
         extract: impl Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync + 'static,
     ) -> [Feature<T>; H] {
         let (owner, first) = (crate::fnv::hash64(&self.plan.name), self.plan.features().count());
-        let (name, horizons) = (name.into(), horizons.map(whole_millis).to_vec());
+        let horizons = horizons.map(|horizon| whole_millis(horizon) - i64::from(self.frame.has_open_start));
         self.plan.inputs.push(Input {
-            name,
+            name: name.into(),
             kind,
-            horizons,
+            horizons: horizons.to_vec(),
+            frame: self.frame,
+            is_conditional: false,
             sample,
         });
         self.extractors.push(Box::new(extract));
@@ -375,6 +393,14 @@ impl<V: 'static> Rolling<V> {
             index: first + n,
             value: PhantomData,
         })
+    }
+
+    /// Notes that the result decides whether a record counts in an aggregation. Returns its index, if it exists.
+    pub(crate) fn make_conditional(&mut self, name: &str) -> Option<usize> {
+        let inputs = &mut self.plan.inputs;
+        let index = inputs.iter().position(|input| &*input.name == name)?;
+        inputs[index].is_conditional = true;
+        Some(index)
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -393,11 +419,15 @@ impl<V: 'static> Rolling<V> {
         if inputs.is_empty() || inputs.iter().any(|input| input.horizons.is_empty()) {
             return Some("define at least one feature, and at least one horizon for each".to_owned());
         }
-        for Input { name, kind, .. } in inputs {
+        for Input {
+            name, kind, horizons, ..
+        } in inputs
+        {
             let rule = match kind {
                 Kind::Quantile(share) if !(0.0..=1.0).contains(share) => "a share from 0 to 1",
                 Kind::Decayed(_, ..1) => "a half-life of at least one millisecond",
                 Kind::Last(list) if !(1..=MAX_LAST_VALUES).contains(&list.length) => "from 1 to 100 values",
+                _ if horizons.contains(&-1) => "horizons of at least one millisecond, because their start is open",
                 _ => continue,
             };
             return Some(format!("give the feature `{name}` {rule}"));

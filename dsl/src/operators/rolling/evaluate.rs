@@ -1,4 +1,4 @@
-//! Computes all features of a key in one walk through its logs.
+//! Computes the features of one pass (`pass.rs`) in one walk through the logs of a key.
 //!
 //! A *horizon* is the period that a feature covers. All horizons end at the same time, so their starts cut time into
 //! *bands*: horizons of 1 h and 24 h give the bands 0-1 h and 1-24 h ago. Each log entry is added to its band, and a
@@ -12,6 +12,7 @@ use super::{
     layout::Layout,
     log::{Run, Visitor, each_entry},
     partial::{Kind, Partial, cell},
+    pass::{Pass, Stage},
     rows::{Result, RollingError, Rows},
 };
 use crate::{operators::FeatureError, serde::framing::Reader};
@@ -29,6 +30,8 @@ struct BandVisitor<'a> {
     layout: &'a Layout,
     bands: &'a mut Bands,
     counters: &'a mut [Counter],
+    /// The indexes of the counters that this walk moves.
+    moved: &'a [usize],
     end: i64,
     /// Whether the key has entries after `end`. The distinct counters include those entries and must subtract them.
     is_reordered: bool,
@@ -57,20 +60,27 @@ impl BandVisitor<'_> {
 }
 
 impl Visitor for BandVisitor<'_> {
-    fn accepts(&self, oldest: i64, newest: i64, max_time: i64) -> bool {
-        let needs_entries = |Counter { passed_range, .. }: &Counter| {
-            max_time > self.end
+    fn accepts(&self, oldest: i64, newest: i64, max_time: i64, cells: &[u8]) -> bool {
+        let needs_entries = |index: &usize| {
+            let Counter { passed_range, slot, .. } = &self.counters[*index];
+            (max_time > self.end && (newest > self.end || !matches!(cell(cells, *slot), Ok(Some(_)))))
                 || (!passed_range.is_empty() && passed_range.start <= newest && oldest < passed_range.end)
         };
-        self.band(oldest) == self.band(newest) && !self.counters.iter().any(needs_entries)
+        self.band(oldest) == self.band(newest) && !self.moved.iter().any(needs_entries)
     }
 
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()> {
+        if self.is_reordered {
+            for index in self.moved {
+                self.counters[*index].visit_summary(self.end, oldest, cells)?;
+            }
+        }
         self.layout.add(self.span(oldest).1, cells)
     }
 
     fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()> {
-        for counter in &mut *self.counters {
+        for index in self.moved {
+            let counter = &mut self.counters[*index];
             each_entry(entries, |time, cells| {
                 counter.visit(rows, time, cells)?;
                 match self.is_reordered {
@@ -95,23 +105,36 @@ impl Visitor for BandVisitor<'_> {
 }
 
 impl Bands {
-    /// Aggregates the horizons that end at `end`, and moves the distinct counters to `end`.
-    pub(super) fn fill(&mut self, rows: &mut Rows, layout: &Layout, history: &mut History, end: i64) -> Result<()> {
-        let slots = layout.slots.len();
+    /// Aggregates the horizons of a record at `time`, and moves the distinct counters there.
+    pub(super) fn fill(
+        &mut self,
+        rows: &mut Rows,
+        layout: &Layout,
+        pass: &Pass,
+        history: &mut History,
+        time: i64,
+    ) -> Result<()> {
+        let (slots, end) = (layout.slots.len(), time.saturating_sub(pass.delay));
         self.starts.clear();
         self.starts
-            .extend(layout.horizons.iter().map(|horizon| horizon.start(end)));
+            .extend(pass.horizons.iter().map(|horizon| horizon.start(time)));
         self.totals.clear();
         self.totals.resize_with(slots * self.starts.len(), Partial::default);
-        let mut from = layout.longest.start(end);
-        for counter in &mut history.counters {
-            counter.move_to(end);
-            from = from.min(counter.passed_range.start);
+        let mut from = self.starts.last().copied().unwrap_or(0);
+        for index in &pass.counters {
+            let counter = &mut history.counters[*index];
+            if pass.delay > 0 {
+                counter.slide_to(rows, &history.records, time)?;
+            } else {
+                counter.move_to(time);
+                from = from.min(counter.passed_range.start);
+            }
         }
         let mut visitor = BandVisitor {
             layout,
             bands: self,
             counters: &mut history.counters,
+            moved: if pass.delay > 0 { &[] } else { &pass.counters },
             end,
             is_reordered: history.newest > end,
         };
@@ -128,20 +151,27 @@ impl Bands {
         Ok(())
     }
 
-    /// Writes the feature values to `out`. `record_cells` belongs to the current record, and is empty in a query.
+    /// Writes the feature values to `out`. `record_cells` belongs to the current record, and is empty if the log lacks it.
     pub(super) fn finish(
         &self,
         layout: &Layout,
+        pass: &Pass,
         history: &History,
-        end: i64,
+        time: i64,
         record_cells: &[u8],
         out: &mut Features,
     ) -> Result<()> {
         out.values
             .resize_with(layout.features.len(), || (Value::Int(None), false));
-        for (feature, (out, is_complete)) in layout.features.iter().zip(&mut out.values) {
-            let total = &self.totals[feature.band * layout.slots.len() + feature.slot];
-            *is_complete = self.starts[feature.band] > feature.added_at && history.covers(feature.horizon, end);
+        for &(index, band) in &pass.features {
+            let (feature, (out, is_complete)) = (&layout.features[index], &mut out.values[index]);
+            let total = &self.totals[band * layout.slots.len() + feature.slot];
+            let overflow = || RollingError::Rejected(FeatureError::Overflow(feature.name.clone()));
+            if pass.stage == Stage::OverflowCheck {
+                Value::of(&feature.kind, total, time).ok_or_else(overflow)?;
+                continue;
+            }
+            *is_complete = self.starts[band] > feature.added_at && history.covers(feature.horizon, time);
             if out.update(&feature.kind, total) {
                 continue;
             }
@@ -152,13 +182,13 @@ impl Bands {
                         .partition_point(|other| *other < (feature.slot, feature.horizon));
                     Value::of(
                         &feature.kind,
-                        &Partial::Int(history.counters[index].count().into()),
-                        end,
+                        &Partial::Int(history.counters[index].count(record_cells)?.into()),
+                        time,
                     )
                 }
                 (Kind::SincePrevious, Partial::Recent(recent)) => {
                     let previous = recent.time(usize::from(cell(record_cells, feature.slot)?.is_some()));
-                    Some(Value::Int(previous.map(|time| end.saturating_sub(time))))
+                    Some(Value::Int(previous.map(|previous| time.saturating_sub(previous))))
                 }
                 (Kind::Last(list), _) => {
                     let values = if let Partial::Recent(recent) = total {
@@ -170,9 +200,9 @@ impl Bands {
                         list.values.read(Some(&values)).map_err(RollingError::Unreadable)?,
                     ))
                 }
-                (kind, _) => Value::of(kind, total, end),
+                (kind, _) => Value::of(kind, total, time),
             };
-            *out = value.ok_or_else(|| RollingError::Rejected(FeatureError::Overflow(feature.name.clone())))?;
+            *out = value.ok_or_else(overflow)?;
         }
         Ok(())
     }

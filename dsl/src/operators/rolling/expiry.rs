@@ -2,7 +2,8 @@
 //!
 //! Expiry follows the operator's own event time, which also decides which records are late. A store TTL is not used,
 //! because it could run ahead of that time. Each key has one row in an index by expiry time. New records do not update
-//! the index. If the index row becomes due and the key has newer records, the row is moved to a later time.
+//! the index. If the index row becomes due and the key has newer records, the key is purged of its expired
+//! entries, and the row is moved to a later time.
 use std::{cell::Cell, rc::Rc};
 
 use millstream_state::{KeyValueStore, UpdateContext};
@@ -71,7 +72,14 @@ impl IdleKeys {
         self.next_due.get() <= now.min(NEVER - 1)
     }
 
-    pub(super) fn expire(&self, now: i64, context: &dyn UpdateContext, has_time: HasTime<'_>) -> Result<()> {
+    /// `purge` deletes expired entries of a key that stays, and returns whether it has finished.
+    pub(super) fn expire(
+        &self,
+        now: i64,
+        purge: impl Fn(&[u8]) -> Result<bool>,
+        context: &dyn UpdateContext,
+        has_time: HasTime<'_>,
+    ) -> Result<()> {
         let (now, from) = (now.min(NEVER - 1), index_key(self.next_due.replace(NEVER), &[]));
         let (mut rows, mut has_time_left) = (Rows::new(self.store.clone()), true);
         for row in self.store.range(Some(&from), None, false) {
@@ -85,6 +93,12 @@ impl IdleKeys {
             rows.select(key);
             let newest = rows.get(Row::Head)?.map(History::newest_timestamp).transpose()?;
             if let Some(newest) = newest.filter(|newest| self.expiry_time(*newest) > now) {
+                while !purge(key)? {
+                    if !has_time() {
+                        self.lower_next_due(due);
+                        return Ok(());
+                    }
+                }
                 self.schedule(key, newest, context)?;
             } else if !self.delete(key, context, has_time)? {
                 self.lower_next_due(due);
@@ -92,6 +106,24 @@ impl IdleKeys {
             }
             self.store.put(&row.key, None, -1, context)?;
             has_time_left = has_time();
+        }
+        Ok(())
+    }
+
+    /// Deletes all rows that contain a key.
+    pub(super) fn erase(&self, key: &[u8], context: &dyn UpdateContext) -> Result<()> {
+        self.delete(key, context, &mut || true)?;
+        // The time of its index row is unknown, but the rounding leaves only a few hundred times to try.
+        let mut next = Some(self.next_due.get());
+        while let Some(from) = next
+            && let Some(row) = self.store.range(Some(&index_key(from, &[])), None, false).next()
+        {
+            let due = Reader(row?.key.get(1..).unwrap_or_default()).long()?;
+            let row_key = index_key(due, key);
+            if self.store.get(&row_key, &mut Vec::new())?.is_some() {
+                self.store.put(&row_key, None, -1, context)?;
+            }
+            next = due.checked_add(1).filter(|next| *next > from);
         }
         Ok(())
     }

@@ -131,7 +131,12 @@ impl Features {
         reason = "a foreign handle is a bug in the caller, like an index out of bounds"
     )]
     fn find<T: 'static>(&self, feature: Feature<T>) -> (&T, bool) {
-        let found = self.values.get(feature.index).filter(|_| feature.owner == self.owner);
+        let found = match feature.owner == self.owner {
+            true => self.values.get(feature.index),
+            false => (self.plan.other_owners.iter())
+                .find(|(owner, _)| *owner == feature.owner)
+                .and_then(|(_, indexes)| self.values.get(indexes.clone())?.get(feature.index)),
+        };
         let found = found.and_then(|(value, is_complete)| Some((value.get()?, *is_complete)));
         found.expect("this feature belongs to another `Rolling`")
     }
@@ -164,7 +169,7 @@ impl FeaturesSerde {
     pub(super) fn new(plan: Arc<Plan>) -> Self {
         let ids: Vec<_> = plan
             .features()
-            .map(|(input, horizon)| plan.feature_id(input, horizon) + &input.kind.name_suffix())
+            .map(|(input, horizon)| plan.feature_id(input, horizon) + &input.kind.name_suffix() + input.read_option())
             .collect();
         let fingerprint = crate::fnv::hash64(&ids.join("\n")).to_be_bytes();
         Self { plan, fingerprint }
@@ -215,10 +220,12 @@ impl Serde<Features> for FeaturesSerde {
                 (Value::Folded(folded), Some(fold)) => fold.json(folded),
                 (Value::Folded(_), _) => None,
             };
+            let delay = (horizon.delay > 0).then(|| format!(r#","delay_ms":{}"#, horizon.delay));
             objects.push(format!(
-                r#"{{"name":{},"horizon_ms":{},"value":{},"complete":{is_complete}}}"#,
+                r#"{{"name":{},"horizon_ms":{}{},"value":{},"complete":{is_complete}}}"#,
                 serde_json::Value::from(&*input.name),
-                horizon.length,
+                horizon.length - horizon.delay,
+                delay.unwrap_or_default(),
                 value.as_deref().unwrap_or("null"),
             ));
         }

@@ -12,6 +12,14 @@ use super::{
 };
 use crate::serde::framing::{Reader, put_field, put_varint};
 
+/// The most pages that one record removes from a log. It limits the work after a long gap. Later records or a purge do
+/// the rest.
+const MAX_TRIMMED_PAGES: usize = 4;
+/// The most pages that one step of a purge removes from a log.
+const MAX_PURGED_PAGES: usize = 256;
+/// A tile continues in another entry once it has this size.
+const MAX_TILE_BYTES: usize = 256 << 10;
+
 pub(super) struct History {
     /// The highest timestamp of the key.
     pub(super) newest: i64,
@@ -66,11 +74,12 @@ impl History {
         self.counters.iter().for_each(|counter| counter.write(head));
     }
 
-    /// Whether the logs still have all entries that are needed for a horizon that ends at `time`.
+    /// Whether the logs still have all entries that are needed for the horizon of a record at `time`.
     pub(super) fn covers(&self, horizon: Horizon, time: i64) -> bool {
         let (start, records_from) = (horizon.start(time), self.records.complete_from);
+        let end = time.saturating_sub(horizon.delay).max(-1);
         match horizon.is_tiled() {
-            true => start >= self.tiles.complete_from && time.saturating_add(1) >= records_from,
+            true => start >= self.tiles.complete_from && end.saturating_add(1) >= records_from,
             false => start >= records_from,
         }
     }
@@ -84,7 +93,8 @@ impl History {
         context: &dyn UpdateContext,
     ) -> Result<()> {
         let Self { records, tiles, .. } = self;
-        records.trim(rows, layout.longest_exact.start(cutoff), &mut |rows, time, cells| {
+        let floor = layout.longest_exact.start(cutoff);
+        let into_tile = &mut |rows: &mut Rows, time, cells: &[u8]| {
             release_values(rows, layout, layout.longest_exact, time, cells)?;
             if !layout.longest.is_tiled() {
                 return Ok(());
@@ -93,24 +103,70 @@ impl History {
             tiles.seal_page_if_full(rows, layout, context)?;
             tiles.push(layout.longest.round(time), &cells);
             Ok(())
-        })?;
-        tiles.trim(rows, layout.longest.start(cutoff), &mut |rows, time, cells| {
-            release_values(rows, layout, layout.longest, time, cells)
-        })?;
+        };
+        if !layout.has_large_tiles {
+            records.trim_pages(rows, floor, MAX_TRIMMED_PAGES, into_tile)?;
+            records.trim_tail(rows, floor, into_tile)?;
+        } else if records.trim_pages(rows, layout.longest.round(floor), MAX_TRIMMED_PAGES, into_tile)? {
+            // Every record rewrites the head row. So a large tile is merged only when it has ended, and leaves at once.
+            tiles.seal_page(rows, layout, context)?;
+        }
+        let floor = layout.longest.start(cutoff);
+        let release =
+            &mut |rows: &mut Rows, time, cells: &[u8]| release_values(rows, layout, layout.longest, time, cells);
+        tiles.trim_pages(rows, floor, MAX_TRIMMED_PAGES, release)?;
+        tiles.trim_tail(rows, floor, release)?;
         records.seal_page_if_full(rows, layout, context)
+    }
+
+    /// Deletes what records leave behind of the entries that no record at or after `cutoff` needs: a backlog of pages,
+    /// entries among newer ones, and their copies in summaries. Returns `false` if it must be called again.
+    pub(super) fn purge(
+        &mut self,
+        rows: &mut Rows,
+        layout: &Layout,
+        cutoff: i64,
+        context: &dyn UpdateContext,
+    ) -> Result<bool> {
+        // A counter must still visit the entries from its start on.
+        let starts = self.counters.iter().map(|counter| layout.longest.round(counter.start));
+        let floor @ 1.. = starts.fold(layout.longest.start(cutoff), i64::min) else {
+            return Ok(true);
+        };
+        let release = &mut |rows: &mut Rows, time, cells: &[u8]| {
+            release_values(rows, layout, layout.longest_exact, time, cells)?;
+            match layout.longest.is_tiled() {
+                true => release_values(rows, layout, layout.longest, time, cells),
+                false => Ok(()),
+            }
+        };
+        let (mut is_done, mut head) = (true, Vec::new());
+        for log in [&mut self.records, &mut self.tiles] {
+            is_done &= log.trim_pages(rows, floor, MAX_PURGED_PAGES, release)?;
+            log.purge_tail(rows, floor, release)?;
+            log.complete_from = log.complete_from.max(floor);
+        }
+        self.write(layout, &mut head);
+        rows.put(Row::Head, &head, context)?;
+        rows.delete_obsolete(context)?;
+        if is_done {
+            self.records.purge_pages(rows, floor, release, context)?;
+            self.tiles.purge_pages(rows, floor, release, context)?;
+        }
+        Ok(is_done)
     }
 }
 
 /// Called when an entry leaves the log for `horizon`. Deletes the row of each distinct value that has no newer entry.
 fn release_values(rows: &mut Rows, layout: &Layout, horizon: Horizon, time: i64, cells: &[u8]) -> Result<()> {
-    for (index, slot) in layout.slots.iter().enumerate() {
-        if slot
-            .as_ref()
-            .is_some_and(|slot| slot.kind.is_distinct() && slot.is_tiled == horizon.is_tiled())
-            && let Some(occurrence) = Occurrence::read(cells, index)?
-            && occurrence.is_newest(rows, index, horizon, time)?
-        {
-            rows.delete_later(Row::Value(index, occurrence.value));
+    for (index, slot) in layout
+        .distinct_slots()
+        .filter(|(_, slot)| slot.is_tiled == horizon.is_tiled())
+    {
+        match Occurrence::read(cells, index)? {
+            Some(old) if slot.is_delayed => rows.delete_later(Row::Occurrence(index, old.value, time)),
+            Some(old) if old.is_newest(rows, index, horizon, time)? => rows.delete_later(Row::Value(index, old.value)),
+            _ => {}
         }
     }
     Ok(())
@@ -120,10 +176,8 @@ fn release_values(rows: &mut Rows, layout: &Layout, horizon: Horizon, time: i64,
 /// for only one distinct value per slot, so a tile can consist of several entries.
 fn merge_into_tile(tiles: &mut Log, rows: &mut Rows, layout: &Layout, time: i64, cells: &[u8]) -> Result<Vec<u8>> {
     let mut values = Vec::new();
-    for (index, slot) in layout.slots.iter().enumerate() {
-        if slot
-            .as_ref()
-            .is_some_and(|slot| slot.kind.is_distinct() && slot.is_tiled)
+    for (index, slot) in layout.distinct_slots() {
+        if slot.is_tiled
             && let Some(occurrence) = Occurrence::read(cells, index)?
             && occurrence.is_newest(rows, index, layout.longest, time)?
         {
@@ -133,7 +187,7 @@ fn merge_into_tile(tiles: &mut Log, rows: &mut Rows, layout: &Layout, time: i64,
     let start = layout.longest.round(time);
     let has_room = |tile: &[u8]| values.iter().all(|index| matches!(cell(tile, *index), Ok(None)));
     let tile = tiles
-        .take(|time, tile| time == start && has_room(tile))?
+        .take(|time, tile| time == start && tile.len() < MAX_TILE_BYTES && has_room(tile))?
         .unwrap_or_default();
     let mut merged = Vec::with_capacity(cells.len() + tile.len());
     for (index, slot) in layout.slots.iter().enumerate() {

@@ -3,7 +3,7 @@
 //! An *input* is a value that is extracted from each record. A log entry has one *cell*, an encoded partial aggregate,
 //! per input. The cell's position is the input's *slot*. The catalog row assigns slots by name and never reuses a slot,
 //! so features can be added, removed and reordered without rewriting rows. `mod.rs` defines horizon and tile.
-use std::{iter::once, sync::Arc};
+use std::{iter::once, ops::Range, sync::Arc};
 
 use millstream_state::KeyValueStore;
 
@@ -11,19 +11,58 @@ use super::{
     catalog::Catalog,
     columns::{Cell, Columns},
     partial::{Kind, Partial, Sum},
+    pass::{Pass, passes},
     rows::Result,
 };
 use crate::serde::framing::{Reader, put_field};
 use crate::topology::manifest::{self, Setting, Settings};
+
+/// The options that all horizons of an input share.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Frame {
+    pub(super) delay: i64,
+    pub(super) without_current: bool,
+    pub(super) has_open_start: bool,
+}
 
 /// A value that is extracted from each record.
 #[derive(Clone)]
 pub(super) struct Input {
     pub(super) name: Arc<str>,
     pub(super) kind: Kind,
+    /// The lengths, with both ends included. An open start has made them one millisecond shorter.
     pub(super) horizons: Vec<i64>,
+    pub(super) frame: Frame,
+    /// Whether a record counts for later ones only if its result allows it.
+    pub(super) is_conditional: bool,
     /// A sample value that shows the type of the input's columns, such as 0.0 for a mean.
     pub(super) sample: Cell,
+}
+
+impl Input {
+    fn is_delayed_distinct(&self) -> bool {
+        self.kind.is_distinct() && self.frame.delay > 0
+    }
+
+    /// Describes the options whose change makes a feature incomplete.
+    fn stored_options(&self) -> String {
+        let delay = (self.frame.delay > 0).then(|| format!(" delayed by {} ms", self.frame.delay));
+        delay.unwrap_or_default()
+            + if self.is_conditional {
+                " if the result allows"
+            } else {
+                ""
+            }
+    }
+
+    /// Describes the option that changes only how the stored values are read.
+    pub(super) fn read_option(&self) -> &'static str {
+        if self.frame.without_current {
+            " without the current record"
+        } else {
+            ""
+        }
+    }
 }
 
 /// The definition, without the functions that read records. Times are in milliseconds.
@@ -33,13 +72,17 @@ pub(super) struct Plan {
     pub(super) tile: i64,
     pub(super) exact_up_to: i64,
     pub(super) inputs: Vec<Input>,
+    /// For each further stream, the owner of its handles and the indexes of its features.
+    pub(super) other_owners: Vec<(u64, Range<usize>)>,
     /// Empty until the definition is complete.
     pub(super) columns: Columns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Horizon {
+    /// The time from its start to the record, which includes the delay.
     pub(super) length: i64,
+    pub(super) delay: i64,
     /// The tile size in milliseconds. The horizon's start is rounded down to a multiple of it, so 1 means exact.
     pub(super) tile: i64,
 }
@@ -57,7 +100,7 @@ impl Horizon {
         }
     }
 
-    /// Returns the oldest timestamp within the horizon that ends at `time`.
+    /// Returns the oldest timestamp within the horizon of a record at `time`.
     pub(super) fn start(self, time: i64) -> i64 {
         self.round(time.saturating_sub(self.length).max(0))
     }
@@ -67,10 +110,12 @@ impl Plan {
     pub(super) fn settings(&self) -> Settings {
         let name = |(input, horizon): (&Input, Horizon)| {
             format!(
-                "{} {} over {} ms",
+                "{} {} over {} ms{}{}",
                 input.kind.name() + &input.kind.name_suffix(),
                 input.name,
-                horizon.length
+                horizon.length - horizon.delay,
+                input.stored_options(),
+                input.read_option()
             )
         };
         let mut features: Vec<String> = self.features().map(name).collect();
@@ -84,21 +129,39 @@ impl Plan {
             .with_ms(Setting::Grace, self.grace)
     }
 
-    fn horizon(&self, length: i64) -> Horizon {
+    fn horizon(&self, length: i64, delay: i64) -> Horizon {
+        let length = length.saturating_add(delay);
         let tile = if length > self.exact_up_to { self.tile } else { 1 };
-        Horizon { length, tile }
+        Horizon { length, delay, tile }
     }
 
     /// All features, in the order of their handles.
     pub(super) fn features(&self) -> impl Iterator<Item = (&Input, Horizon)> {
         let inputs = self.inputs.iter();
-        inputs.flat_map(move |input| input.horizons.iter().map(move |length| (input, self.horizon(*length))))
+        inputs.flat_map(move |input| {
+            input
+                .horizons
+                .iter()
+                .map(move |length| (input, self.horizon(*length, input.frame.delay)))
+        })
     }
 
-    /// Returns the longest horizon without tiles. Individual records are kept for this long.
+    /// Returns the horizon for which individual records are kept. The end of a tiled horizon is exact too.
     fn longest_exact(&self) -> Horizon {
-        let exact = self.features().map(|(_, horizon)| horizon).filter(|h| !h.is_tiled());
-        exact.max().unwrap_or(Horizon { length: 0, tile: 1 })
+        let lengths = self.features().map(|(input, horizon)| match horizon.is_tiled() {
+            true if !input.is_delayed_distinct() => horizon.delay,
+            _ => horizon.length.saturating_add(horizon.tile - 1),
+        });
+        Horizon {
+            length: lengths.max().unwrap_or(0),
+            delay: 0,
+            tile: 1,
+        }
+    }
+
+    pub(super) fn longest(&self) -> Horizon {
+        let horizons = self.features().map(|(_, horizon)| horizon);
+        horizons.max().unwrap_or(self.horizon(0, 0))
     }
 
     /// How long after its newest record a key can affect a result.
@@ -108,7 +171,8 @@ impl Plan {
     }
 
     fn is_tiled(&self, input: &Input) -> bool {
-        input.horizons.iter().any(|length| self.horizon(*length).is_tiled())
+        let is_tiled = |length: &i64| self.horizon(*length, input.frame.delay).is_tiled();
+        input.horizons.iter().any(is_tiled) && !input.is_delayed_distinct()
     }
 
     pub(super) fn input_id(&self, input: &Input) -> String {
@@ -116,12 +180,13 @@ impl Plan {
         match input.kind.is_distinct() && self.is_tiled(input) {
             // The rows of distinct values are valid only for these two settings, so a change must create a new input.
             true => format!("{}/{} {id}", self.tile, self.longest_exact().length),
+            false if input.is_delayed_distinct() => format!("delayed {id}"),
             false => id,
         }
     }
 
     pub(super) fn feature_id(&self, input: &Input, horizon: Horizon) -> String {
-        format!("{}/{} {}", horizon.length, horizon.tile, self.input_id(input))
+        format!("{}/{} {}", horizon.length, horizon.tile, self.input_id(input)) + &input.stored_options()
     }
 }
 
@@ -130,6 +195,7 @@ pub(super) struct Slot {
     pub(super) input: usize,
     pub(super) kind: Kind,
     pub(super) is_tiled: bool,
+    pub(super) is_delayed: bool,
 }
 
 /// A feature with its position in the layout of a store.
@@ -138,8 +204,8 @@ pub(super) struct PlacedFeature {
     pub(super) kind: Kind,
     pub(super) slot: usize,
     pub(super) horizon: Horizon,
-    /// The index in [`Layout::horizons`].
-    pub(super) band: usize,
+    /// Whether a record counts in its own result.
+    pub(super) has_current: bool,
     /// Records up to this time may have arrived before the feature existed.
     pub(super) added_at: i64,
 }
@@ -155,8 +221,9 @@ pub(super) struct Layout {
     pub(super) distinct: Vec<(usize, Horizon)>,
     /// Whether an input needs the order of records with equal times.
     pub(super) needs_arrival_order: bool,
-    /// All horizons without duplicates, shortest first.
-    pub(super) horizons: Vec<Horizon>,
+    /// Whether a tile can be many times as large as a record.
+    pub(super) has_large_tiles: bool,
+    pub(super) passes: Vec<Pass>,
     pub(super) longest_exact: Horizon,
     pub(super) longest: Horizon,
 }
@@ -182,9 +249,6 @@ impl Layout {
         let wanted: Vec<_> = plan.inputs.iter().map(|input| Some(plan.input_id(input))).collect();
         let new: Vec<_> = wanted.iter().filter(|id| !ids.contains(id)).cloned().collect();
         ids.extend(new);
-        let mut horizons: Vec<_> = plan.features().map(|(_, horizon)| horizon).collect();
-        horizons.sort_unstable();
-        horizons.dedup();
         let mut features = Vec::new();
         for (input, horizon) in plan.features() {
             let (input_id, id) = (Some(plan.input_id(input)), plan.feature_id(input, horizon));
@@ -194,7 +258,7 @@ impl Layout {
                 kind: input.kind.clone(),
                 slot: ids.iter().take_while(|id| **id != input_id).count(),
                 horizon,
-                band: horizons.partition_point(|other| *other < horizon),
+                has_current: horizon.delay == 0 && !input.frame.without_current,
                 added_at,
             });
         }
@@ -202,14 +266,23 @@ impl Layout {
         let slot = |id: &Option<String>| {
             let input = wanted.iter().position(|wanted| wanted == id)?;
             let (kind, is_tiled) = (plan.inputs[input].kind.clone(), plan.is_tiled(&plan.inputs[input]));
-            Some(Slot { input, kind, is_tiled })
+            let is_delayed = plan.inputs[input].frame.delay > 0;
+            Some(Slot {
+                input,
+                kind,
+                is_tiled,
+                is_delayed,
+            })
         };
         let distinct = features.iter().filter(|feature| feature.kind.is_distinct());
         let mut distinct: Vec<_> = distinct.map(|feature| (feature.slot, feature.horizon)).collect();
         distinct.sort_unstable();
         distinct.dedup();
         let slots: Vec<_> = ids.iter().map(slot).collect();
+        let is_large = |slot: &Slot| slot.is_tiled && matches!(slot.kind, Kind::Last(_) | Kind::Quantile(_));
         let layout = Self {
+            has_large_tiles: slots.iter().flatten().any(is_large),
+            passes: passes(&features, &distinct),
             generation,
             sums: slots.iter().map(|slot| slot.as_ref()?.kind.sum()).collect(),
             slots,
@@ -217,8 +290,7 @@ impl Layout {
             distinct,
             needs_arrival_order: plan.inputs.iter().any(|input| matches!(input.kind, Kind::Last(_))),
             longest_exact: plan.longest_exact(),
-            longest: horizons.last().copied().unwrap_or(plan.longest_exact()),
-            horizons,
+            longest: plan.longest(),
         };
         let catalog = Catalog {
             generation,
@@ -227,6 +299,12 @@ impl Layout {
             retention,
         };
         Ok((layout, (catalog != stored).then_some(catalog)))
+    }
+
+    /// Returns the slots of the distinct counts, with their indexes.
+    pub(super) fn distinct_slots(&self) -> impl Iterator<Item = (usize, &Slot)> {
+        let slots = self.slots.iter().enumerate();
+        slots.filter_map(|(index, slot)| Some((index, slot.as_ref().filter(|slot| slot.kind.is_distinct())?)))
     }
 
     /// Merges the cells of an entry or summary into one total per slot.

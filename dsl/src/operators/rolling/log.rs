@@ -1,6 +1,6 @@
 //! An append-only log of entries in arrival order, which aggregates a time range in logarithmic time.
 //!
-//! The newest entries are in the head row. Full pages are immutable rows. As in a Fenwick tree, page `n` has summaries
+//! The newest entries are in the head row. Only a purge changes a full page. As in a Fenwick tree, page `n` has summaries
 //! of the last 1, 2, 4 ... pages, for each power of two that divides `n + 1`. For example, page 3 summarizes page 3,
 //! pages 2-3 and pages 0-3. A read starts at the newest page and uses the largest summary that the `Visitor` accepts,
 //! so it reads single entries only near the ends of a time range. `mod.rs` defines head row, entry, cell and tile.
@@ -12,8 +12,9 @@ use std::{
 use millstream_state::UpdateContext;
 
 use super::{
+    distinct::{Occurrence, overtaken_values},
     layout::Layout,
-    partial::Partial,
+    partial::{Partial, cell},
     rows::{LogKind, Result, Row, Rows},
 };
 use crate::serde::framing::{Malformed, Reader, put_field, put_varint};
@@ -21,13 +22,19 @@ use crate::serde::framing::{Malformed, Reader, put_field, put_varint};
 const PAGE_ENTRIES: u64 = 16;
 /// Logs with more pages use the page cache.
 const LONG_LOG_PAGES: u64 = 32;
-/// The most pages that one record removes from a log. It limits the work after a long gap; later records do the rest.
-const MAX_TRIMMED_PAGES: usize = 4;
+/// Fewer entries fill a page if they have this size.
+const PAGE_BYTES: usize = 32 << 10;
+/// A page has only as many summaries as fit in this size, because Kafka accepts 1 MiB by default.
+const MAX_ROW_BYTES: usize = 900 << 10;
+/// A page that is further behind the newest time of its log lists its [`overtaken_values`].
+const OVERTAKEN_MS: i64 = 100;
+/// The oldest time of a summary without cells. It is before every horizon, so no result uses that summary.
+const BLANK: i64 = -1;
 
 pub(super) trait Visitor {
     /// Returns whether a summary can replace the entries from `oldest` to `newest`. `max_time` is the highest time in
     /// the log up to those entries.
-    fn accepts(&self, oldest: i64, newest: i64, max_time: i64) -> bool;
+    fn accepts(&self, oldest: i64, newest: i64, max_time: i64, cells: &[u8]) -> bool;
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()>;
     fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()>;
 }
@@ -38,7 +45,7 @@ pub(super) type OnRemovedEntry<'a> = &'a mut dyn FnMut(&mut Rows, i64, &[u8]) ->
 pub(super) struct Log {
     log_kind: LogKind,
     pages: Range<u64>,
-    /// A lower bound for the highest time in the first page. It lets `trim` skip reading a page that has not expired.
+    /// A lower bound for the highest time in the first page. It lets `trim_pages` skip reading a page that has not expired.
     first_newest: i64,
     /// The highest time in any page.
     max_time: i64,
@@ -75,6 +82,23 @@ impl<'a> Page<'a> {
         }
         Ok(Some((summaries.long()?, summaries.long()?, summaries.bytes()?)))
     }
+}
+
+fn put_summary(oldest: i64, newest: i64, cells: &[u8], out: &mut Vec<u8>) {
+    out.extend(oldest.to_be_bytes());
+    put_entry(newest, cells, out);
+}
+
+fn put_entry(time: i64, cells: &[u8], out: &mut Vec<u8>) {
+    out.extend(time.to_be_bytes());
+    put_field(Some(cells), out);
+}
+
+fn page_row(max_time: i64, summaries: &[u8], entries: &[u8]) -> Vec<u8> {
+    let mut row = Vec::with_capacity(summaries.len() + entries.len() + 12);
+    put_entry(max_time, summaries, &mut row);
+    row.extend_from_slice(entries);
+    row
 }
 
 #[inline]
@@ -178,8 +202,7 @@ impl Log {
     }
 
     pub(super) fn push(&mut self, time: i64, cells: &[u8]) {
-        self.tail.extend(time.to_be_bytes());
-        put_field(Some(cells), &mut self.tail);
+        put_entry(time, cells, &mut self.tail);
         self.tail_entries += 1;
     }
 
@@ -206,7 +229,14 @@ impl Log {
         layout: &Layout,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        if self.tail_entries < PAGE_ENTRIES {
+        match self.tail_entries >= PAGE_ENTRIES || self.tail.len() >= PAGE_BYTES {
+            true => self.seal_page(rows, layout, context),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn seal_page(&mut self, rows: &mut Rows, layout: &Layout, context: &dyn UpdateContext) -> Result<()> {
+        if self.tail.is_empty() {
             return Ok(());
         }
         let mut totals: Vec<_> = layout.slots.iter().map(|_| Partial::Empty).collect();
@@ -216,6 +246,18 @@ impl Log {
             layout.add(&mut totals, cells)
         })?;
         self.max_time = self.max_time.max(newest);
+        if self.max_time.saturating_sub(newest) > OVERTAKEN_MS {
+            for (index, _) in layout.distinct_slots() {
+                let mut all = Vec::new();
+                each_entry(&self.tail, |_, cells| {
+                    Occurrence::read(cells, index)?
+                        .into_iter()
+                        .for_each(|one| one.put(&mut all));
+                    Ok(())
+                })?;
+                totals[index] = overtaken_values([Some(&all[..]), Some(&[][..])], newest)?;
+            }
+        }
         let (number, mut summaries, mut cells) = (self.pages.end, Vec::new(), Vec::new());
         for level in 0..=(number + 1).trailing_zeros() {
             if level > 0 {
@@ -233,16 +275,24 @@ impl Log {
                 let Some((from, to, cells)) = summary else { break };
                 (oldest, newest) = (oldest.min(from), newest.max(to));
                 layout.add(&mut totals, cells)?;
+                for (index, total) in totals.iter_mut().enumerate() {
+                    if let Partial::Encoded(newer) = total {
+                        *total = overtaken_values([Some(&newer[..]), cell(cells, index)?], newest)?;
+                    }
+                }
             }
             cells.clear();
             layout.put(&totals, &mut cells)?;
-            summaries.extend(oldest.to_be_bytes());
-            summaries.extend(newest.to_be_bytes());
-            put_field(Some(&cells), &mut summaries);
+            if self.tail.len() + summaries.len() + cells.len() > MAX_ROW_BYTES {
+                break;
+            }
+            put_summary(oldest, newest, &cells, &mut summaries);
         }
-        let mut row = self.max_time.to_be_bytes().to_vec();
-        put_field(Some(&summaries), &mut row);
-        row.append(&mut self.tail);
+        if summaries.is_empty() {
+            put_summary(BLANK, newest, &[], &mut summaries);
+        }
+        let row = page_row(self.max_time, &summaries, &self.tail);
+        self.tail.clear();
         (self.tail_entries, self.pages.end) = (0, number + 1);
         rows.put(Row::Page(self.log_kind, number), &row, context)
     }
@@ -261,7 +311,7 @@ impl Log {
             // Skip summaries that include removed pages. Their records may now be in tiles, and would count twice.
             while size <= end - self.pages.start
                 && let Some((oldest, newest, cells)) = page.next_summary()?
-                && visitor.accepts(oldest, newest, page.max_time)
+                && visitor.accepts(oldest, newest, page.max_time, cells)
             {
                 largest = Some((oldest, cells));
                 size *= 2;
@@ -275,17 +325,23 @@ impl Log {
         Ok(())
     }
 
-    /// Removes entries before time `floor` from the start of the log.
-    pub(super) fn trim(&mut self, rows: &mut Rows, floor: i64, removed: OnRemovedEntry<'_>) -> Result<()> {
-        for _ in 0..MAX_TRIMMED_PAGES {
+    /// Removes up to `limit` pages that end before `floor` from the start of the log. Returns whether there were fewer.
+    pub(super) fn trim_pages(
+        &mut self,
+        rows: &mut Rows,
+        floor: i64,
+        limit: usize,
+        removed: OnRemovedEntry<'_>,
+    ) -> Result<bool> {
+        for _ in 0..limit {
             if self.pages.is_empty() || self.first_newest >= floor {
-                break;
+                return Ok(true);
             }
             if let Some(row) = self.page(rows, self.pages.start)? {
                 let mut page = Page::parse(&row)?;
                 (_, self.first_newest, _) = page.next_summary()?.ok_or(Malformed)?;
                 if self.first_newest >= floor {
-                    break;
+                    return Ok(true);
                 }
                 each_entry(page.entries, |time, cells| removed(rows, time, cells))?;
                 rows.delete_later(Row::Page(self.log_kind, self.pages.start));
@@ -293,6 +349,11 @@ impl Log {
             }
             (self.pages.start, self.first_newest) = (self.pages.start + 1, 0);
         }
+        Ok(false)
+    }
+
+    /// Removes entries before `floor` from the start of a log without pages.
+    pub(super) fn trim_tail(&mut self, rows: &mut Rows, floor: i64, removed: OnRemovedEntry<'_>) -> Result<()> {
         let (mut entries, mut length) = (Reader(&self.tail), 0);
         while self.pages.is_empty() && !entries.is_empty() {
             let time = entries.long()?;
@@ -305,6 +366,58 @@ impl Log {
             self.complete_from = self.complete_from.max(time + 1);
         }
         self.tail.drain(..length);
+        Ok(())
+    }
+
+    /// Removes all entries before `floor` from the head row.
+    pub(super) fn purge_tail(&mut self, rows: &mut Rows, floor: i64, removed: OnRemovedEntry<'_>) -> Result<()> {
+        self.tail_entries = 0;
+        each_entry(&std::mem::take(&mut self.tail), |time, cells| {
+            if time < floor {
+                return removed(rows, time, cells);
+            }
+            self.push(time, cells);
+            Ok(())
+        })
+    }
+
+    /// Rewrites the pages that have entries before `floor`, or summaries of such entries.
+    pub(super) fn purge_pages(
+        &self,
+        rows: &mut Rows,
+        floor: i64,
+        removed: OnRemovedEntry<'_>,
+        context: &dyn UpdateContext,
+    ) -> Result<()> {
+        let mut end = self.pages.end;
+        while end > self.pages.start
+            && let Some(row) = self.page(rows, end - 1)?
+        {
+            let (mut page, mut summaries, mut entries) = (Page::parse(&row)?, Vec::new(), Vec::new());
+            let mut size = 1_u64;
+            while let Some((oldest, newest, cells)) = page.next_summary()? {
+                if oldest >= floor {
+                    put_summary(oldest, newest, cells, &mut summaries);
+                    size = size.saturating_mul(2);
+                } else if summaries.is_empty() {
+                    put_summary(BLANK, newest, &[], &mut summaries);
+                }
+            }
+            each_entry(page.entries, |time, cells| {
+                if time < floor {
+                    return removed(rows, time, cells);
+                }
+                put_entry(time, cells, &mut entries);
+                Ok(())
+            })?;
+            let purged = page_row(page.max_time, &summaries, &entries);
+            if purged != *row {
+                // Only the old page leads to the rows of its distinct values, so delete them first.
+                rows.delete_obsolete(context)?;
+                rows.put(Row::Page(self.log_kind, end - 1), &purged, context)?;
+            }
+            end = end.saturating_sub((size / 2).max(1));
+        }
         Ok(())
     }
 }

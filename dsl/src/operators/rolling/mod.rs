@@ -6,11 +6,12 @@
 //! prefix of the changelog is a usable state.
 //!
 //! An *input* is a value that is extracted from each record, and a *feature* aggregates one input over a *horizon*, the
-//! period that ends at the record's time. A log *entry* is one record, or a *tile* of merged older records. It has one
+//! period before the record's time. A log *entry* is one record, or a *tile* of merged older records. It has one
 //! *cell*, an encoded partial aggregate, for each input. The position of that cell is the input's *slot*.
 mod catalog;
 mod columns;
 mod definition;
+mod delayed_distinct;
 mod distinct;
 mod evaluate;
 mod expiry;
@@ -22,13 +23,19 @@ mod layout;
 mod log;
 mod operator;
 mod partial;
+mod pass;
 mod query;
 mod recent;
 mod rows;
+mod scope;
 mod statistics;
+mod streams;
 mod sweep;
 mod update;
 
 pub use columns::FeatureColumns;
 pub use definition::Rolling;
 pub use features::{Feature, Features};
+pub(crate) use operator::Output;
+pub use scope::FeatureScope;
+pub(crate) use streams::Event;

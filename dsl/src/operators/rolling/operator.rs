@@ -4,12 +4,13 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 use millstream_state::KeyValueStore;
 
 use super::{
-    Features, Rolling,
+    Event, Features, Rolling,
     catalog::Catalog,
     definition::{Extract, Predicate},
     expiry::IdleKeys,
     features::FeaturesSerde,
     layout::Plan,
+    partial::cell,
     query::Assembler,
     rows::{Result, RollingError, Rows},
     sweep::Sweep,
@@ -34,7 +35,14 @@ use crate::{
     topology::{StoreBuilder, keys::EmbeddedKey},
 };
 
-type Output<V, W> = Box<dyn Fn(&V, &Features) -> W + Send + Sync>;
+type MapRecord<V, W> = Box<dyn Fn(&V, &Features, &mut Vec<usize>) -> W + Send + Sync>;
+
+pub(crate) struct Output<V, W> {
+    /// Returns the result of a record, and lists the inputs in which the record does not count for later ones.
+    pub(crate) map: MapRecord<V, W>,
+    /// Returns the result of an erasure.
+    pub(crate) tombstone: fn() -> Option<W>,
+}
 
 /// The parts that all tasks share.
 struct Definition<K, V, W> {
@@ -63,6 +71,7 @@ impl<V: 'static> Rolling<V> {
         mut self,
         key: SharedSerde<K>,
         output: Output<V, W>,
+        takes_events: bool,
     ) -> (StoreBuilder, Arc<dyn NodeFactory>) {
         self.plan.columns = self.plan.name_columns();
         let (plan, extractors) = (Arc::new(self.plan), Arc::<[_]>::from(self.extractors));
@@ -104,7 +113,10 @@ impl<V: 'static> Rolling<V> {
                 late: scope.take_late(),
                 children: scope.children()?,
             };
-            Ok(port::<K, V>(scope.on_time(operator)))
+            Ok(match takes_events {
+                true => port::<K, Event<V>>(scope.on_time(operator)),
+                false => port::<K, V>(scope.on_time(operator)),
+            })
         });
         (store, timing.of(Arc::new(ObservesOrder(factory))))
     }
@@ -124,75 +136,152 @@ fn remove_added_at_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueS
     });
 }
 
+/// What became of a record.
+enum Outcome<W> {
+    Stored(Option<W>),
+    Late,
+}
+
 impl<K, V, W> Operator<K, V, W> {
-    fn process(
+    /// Returns the oldest timestamp that can still have a result.
+    fn cutoff(&self) -> i64 {
+        self.grace.closed(self.clock.now()).max(0)
+    }
+
+    /// The caller must put it back into `self.update`.
+    #[inline]
+    fn take_update(&self, cx: &TaskContext) -> Result<Box<Update>> {
+        if let Some(update) = self.update.take() {
+            return Ok(update);
+        }
+        let plan = &self.definition.plan;
+        let added_at_if_new = cx.marks.get(Mark::AddedAt, &plan.name).unwrap_or(-1);
+        let now = self.clock.now().max(cx.stream_time());
+        let update = Update::open(plan, Rows::new(self.store.clone()), now, added_at_if_new)?;
+        update.warn_of_new_features(&plan.name, [now, added_at_if_new]);
+        Ok(update)
+    }
+
+    /// `value` is `None` for the record of a further stream.
+    fn process<U>(
         &self,
         cx: &TaskContext,
-        record: &Record<'_, K, V>,
-        cutoff: i64,
-    ) -> std::result::Result<Option<W>, Box<ProcessError>> {
+        record: &Record<'_, K, U>,
+        value: Option<&V>,
+        extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>,
+    ) -> std::result::Result<Outcome<W>, Box<ProcessError>> {
         let Definition {
             plan,
             key,
-            extractors,
             emit_predicate,
             output,
+            ..
         } = &*self.definition;
+        let (time, cutoff) = (record.timestamp, self.cutoff());
+        let has_result = value.is_some() && emit_predicate.is_none();
+        if time < cutoff && (has_result || time < plan.longest().start(cutoff)) {
+            return Ok(Outcome::Late);
+        }
         let failed = |fault: RollingError| fault.in_node(&plan.name);
-        let mut update = match self.update.take() {
-            Some(update) => update,
-            None => {
-                let added_at_if_new = cx.marks.get(Mark::AddedAt, &plan.name).unwrap_or(-1);
-                let now = self.clock.now().max(cx.stream_time());
-                let update = Update::open(plan, Rows::new(self.store.clone()), now, added_at_if_new).map_err(failed)?;
-                update.warn_of_new_features(&plan.name, [now, added_at_if_new]);
-                update
+        let mut update = self.take_update(cx).map_err(failed)?;
+        let result = cx.call(&plan.name, || -> Result<Outcome<W>> {
+            let emitted = value.filter(|value| emit_predicate.as_ref().is_none_or(|is_emitted| is_emitted(value)));
+            if time < cutoff && emitted.is_some() {
+                return Ok(Outcome::Late);
             }
-        };
-        let result = cx.call(&plan.name, || -> Result<Option<W>> {
+            let update = &mut *update;
             write_key(&**key, record.key, &mut update.key).map_err(RollingError::Unwritable)?;
             update.rows.select(&update.key);
             update.limit_completeness(self.incomplete_until.get())?;
-            let is_emitted = emit_predicate
-                .as_ref()
-                .is_none_or(|emit_predicate| emit_predicate(record.value));
-            update.evaluate(record.timestamp, cutoff, is_emitted, |input, out| {
-                extractors[input](record.value, out)
-            })?;
-            let result = is_emitted.then(|| output(record.value, &update.features));
-            update.store(&self.idle, cutoff, &cx.update_context(record.timestamp, record.headers))?;
-            Ok(result)
+            update.evaluate(time, cutoff, emitted.is_some(), extract)?;
+            let result = emitted.map(|value| (output.map)(value, &update.features, &mut update.withheld));
+            update.store(&self.idle, cutoff, &cx.update_context(time, record.headers))?;
+            Ok(Outcome::Stored(result))
         });
         self.update.set(Some(update));
         result?.map_err(failed)
     }
-}
 
-impl<K, V, W> Receiver<K, V> for Operator<K, V, W> {
-    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let Definition { plan, key, .. } = &*self.definition;
-        if key.is_null(record.key) {
-            cx.drop_record(&plan.name, DropReason::Null);
+    fn drops_null(&self, cx: &TaskContext, key: &K) -> bool {
+        let is_null = self.definition.key.is_null(key);
+        if is_null {
+            cx.drop_record(&self.definition.plan.name, DropReason::Null);
+        }
+        is_null
+    }
+
+    fn add<U>(
+        &self,
+        cx: &TaskContext,
+        record: Record<'_, K, U>,
+        value: Option<&V>,
+        extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>,
+    ) -> ProcessResult {
+        if self.drops_null(cx, record.key) {
             return Ok(());
         }
         self.clock.observe(record.timestamp);
-        let cutoff = self.grace.closed(self.clock.now()).max(0);
-        if record.timestamp < cutoff {
-            if let Some(late) = &self.late {
-                return late.forward(cx, record);
+        match self.process(cx, &record, value, extract) {
+            Ok(Outcome::Stored(None)) => {}
+            Ok(Outcome::Stored(Some(result))) => self.children.forward(cx, record.with_value(&result))?,
+            Ok(Outcome::Late) => {
+                if let (Some(late), Some(value)) = (&self.late, value) {
+                    return late.forward(cx, record.with_value(value));
+                }
+                cx.drop_record(&self.definition.plan.name, DropReason::Late);
+                return Ok(());
             }
-            cx.drop_record(&plan.name, DropReason::Late);
-            return Ok(());
-        }
-        match self.process(cx, &record, cutoff) {
-            Ok(None) => {}
-            Ok(Some(result)) => self.children.forward(cx, record.with_value(&result))?,
             Err(error) => return cx.operator_failed(error, record.timestamp, record.headers),
         }
         if self.is_due() {
             self.emit_due(cx, &mut cx.inline_budget())?;
         }
         Ok(())
+    }
+
+    /// An erasure is never late, and does not advance the clock.
+    fn erase(&self, cx: &TaskContext, mut record: Record<'_, K, Event<V>>) -> ProcessResult {
+        let Definition { plan, key, output, .. } = &*self.definition;
+        if self.drops_null(cx, record.key) {
+            return Ok(());
+        }
+        let erased = cx.call(&plan.name, || -> Result<()> {
+            let mut bytes = Vec::new();
+            write_key(&**key, record.key, &mut bytes).map_err(RollingError::Unwritable)?;
+            self.idle
+                .erase(&bytes, &cx.update_context(record.timestamp, record.headers))
+        });
+        if let Err(error) = erased.and_then(|erased| erased.map_err(|fault| fault.in_node(&plan.name))) {
+            return cx.operator_failed(error, record.timestamp, record.headers);
+        }
+        // The stream of erasures may have another key serde than the results.
+        record.key_bytes = None;
+        (output.tombstone)().map_or(Ok(()), |tombstone| {
+            self.children.forward(cx, record.with_value(&tombstone))
+        })
+    }
+}
+
+impl<K, V, W> Receiver<K, V> for Operator<K, V, W> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        let extractors = &*self.definition.extractors;
+        self.add(cx, record, Some(record.value), |input, out| {
+            extractors[input](record.value, out)
+        })
+    }
+}
+
+impl<K, V, W> Receiver<K, Event<V>> for Operator<K, V, W> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, Event<V>>) -> ProcessResult {
+        match record.value {
+            Event::Record(value) => Receiver::<K, V>::receive(self, cx, record.with_value(value)),
+            Event::Extracted(fields) => self.add(cx, record, None, |input, out| {
+                let field = cell(fields, input)?;
+                out.extend_from_slice(field.unwrap_or_default());
+                Ok(field.is_some())
+            }),
+            Event::Erasure => self.erase(cx, record),
+        }
     }
 }
 
@@ -228,6 +317,12 @@ impl<K, V, W> TimedOperator for Operator<K, V, W> {
         if self.sweep.is_due() {
             return Ok(());
         }
-        self.idle.expire(now, &context, has_time).map_err(failed)
+        let purge = |key: &[u8]| {
+            let mut update = self.take_update(cx)?;
+            let is_done = update.purge(key, self.cutoff(), &context);
+            self.update.set(Some(update));
+            is_done
+        };
+        self.idle.expire(now, purge, &context, has_time).map_err(failed)
     }
 }

@@ -70,6 +70,8 @@ pub(super) enum Partial {
     Histogram(Histogram),
     Decayed(Decayed),
     Recent(Recent),
+    /// A finished cell, which is only written.
+    Encoded(Vec<u8>),
 }
 
 /// The number type of a count, a sum or a mean. Their cells have a fast path, because one record reads dozens of entries.
@@ -284,6 +286,7 @@ impl Kind {
             (Partial::Histogram(histogram), _) => put_with(out, |out| histogram.write(out)),
             (Partial::Decayed(decayed), _) => put_with(out, |out| decayed.write(out)),
             (Partial::Recent(recent), _) => put_with(out, |out| recent.write(out)),
+            (Partial::Encoded(cell), _) => put_field(Some(cell), out),
             _ => put_field(None, out),
         }
         Ok(())

@@ -4,11 +4,12 @@ use std::{any::Any, rc::Rc, sync::Arc};
 use millstream_state::KeyValueStore;
 
 use super::{
-    definition::Extract,
+    definition::{Extract, extract_all},
     evaluate::Bands,
     features::{Features, FeaturesSerde},
     history::History,
     layout::{Layout, PlacedFeature},
+    pass::Stage,
     rows::{RollingError, Row, Rows},
     update::Update,
 };
@@ -67,12 +68,7 @@ impl Assembler {
         let name = serde.plan.name.clone();
         let extract = move |record: &dyn Any, out: &mut Vec<u8>| {
             let record = record.downcast_ref().ok_or(AssembleError::Unsupported(OTHER_TYPE))?;
-            for extract in &*extractors {
-                let mut input = Vec::new();
-                let is_present = extract(record, &mut input).map_err(|error| error.in_query(&name))?;
-                put_field(is_present.then_some(&input), out);
-            }
-            Ok(())
+            extract_all(&extractors, record, out).map_err(|error| error.in_query(&name))
         };
         Self {
             serde,
@@ -119,8 +115,10 @@ impl Assemble for Assembler {
                 return Ok(Err(EXPIRED));
             }
             let (mut bands, mut features) = (Bands::default(), Features::new(plan));
-            bands.fill(&mut rows, &layout, &mut history, time)?;
-            bands.finish(&layout, &history, time, &[], &mut features)?;
+            for pass in layout.passes.iter().filter(|pass| pass.stage != Stage::OverflowCheck) {
+                bands.fill(&mut rows, &layout, pass, &mut history, time)?;
+                bands.finish(&layout, pass, &history, time, &[], &mut features)?;
+            }
             self.serialize_result(time, &features)
         })
     }

@@ -1,5 +1,5 @@
 //! Access to the rows of one key, and the errors of the operator.
-use std::{rc::Rc, sync::Arc};
+use std::{ops::Range, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, StateError, UpdateContext};
 use rustc_hash::FxHashMap;
@@ -9,7 +9,7 @@ use crate::{
     operators::FeatureError,
     serde::{
         SerdeError,
-        framing::{Malformed, Reader, put_varint},
+        framing::{Malformed, Reader, put_field, put_varint},
     },
     store::{
         StoreFailure,
@@ -22,7 +22,7 @@ use crate::{
 const PAGE_CACHE_BYTES: usize = 1 << 20;
 const VALUE: u8 = 2;
 
-/// If `row_key` belongs to a `Row::Value`, returns its slot: the position that identifies its distinct count.
+/// If `row_key` belongs to a distinct value, returns its slot: the position that identifies its distinct count.
 pub(super) fn slot_of_value(row_key: &[u8]) -> Option<usize> {
     let (_, rest) = unescape(row_key.strip_prefix(&[KEYED])?)?;
     usize::try_from(Reader(rest.strip_prefix(&[VALUE])?).varint().ok()?).ok()
@@ -96,6 +96,8 @@ pub(super) enum Row<'a> {
     Page(LogKind, u64),
     /// The newest timestamp of a distinct value in a slot.
     Value(usize, &'a [u8]),
+    /// An empty row for a value of a delayed distinct count and a time at which it occurred.
+    Occurrence(usize, &'a [u8], i64),
     /// The key's main row (`history.rs`). It sorts after the key's other rows, so expiry deletes it last.
     Head,
 }
@@ -153,6 +155,12 @@ impl Rows {
                 put_varint(slot as u64, &mut self.key);
                 self.key.extend_from_slice(value);
             }
+            Row::Occurrence(slot, value, time) => {
+                self.key.push(VALUE);
+                put_varint(slot as u64, &mut self.key);
+                put_field(Some(value), &mut self.key);
+                self.key.extend(time.to_be_bytes());
+            }
             Row::Head => self.key.push(3),
         }
     }
@@ -166,6 +174,20 @@ impl Rows {
     pub(super) fn last_seen(&mut self, slot: usize, value: &[u8]) -> Result<i64> {
         let row = self.get(Row::Value(slot, value))?;
         Ok(row.map_or(Ok(-1), |row| Reader(row).long())?)
+    }
+
+    /// Like [`last_seen`](Self::last_seen), for a delayed distinct count and the occurrences in `times`.
+    pub(super) fn last_seen_in(&mut self, slot: usize, value: &[u8], times: &Range<i64>) -> Result<i64> {
+        if times.is_empty() {
+            return Ok(-1);
+        }
+        self.seek(Row::Occurrence(slot, value, times.start));
+        self.key.clone_into(&mut self.value);
+        self.seek(Row::Occurrence(slot, value, times.end - 1));
+        match self.store.range(Some(&self.value), Some(&self.key), true).next() {
+            Some(row) => Ok(i64::from_be_bytes(*row?.key.last_chunk().ok_or(Malformed)?)),
+            None => Ok(-1),
+        }
     }
 
     pub(super) fn page(&mut self, log_kind: LogKind, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
@@ -189,7 +211,7 @@ impl Rows {
     pub(super) fn put(&mut self, row: Row<'_>, value: &[u8], context: &dyn UpdateContext) -> Result<()> {
         self.seek(row);
         if matches!(row, Row::Page(..)) {
-            // Pages are immutable, but a key that has expired reuses page numbers from 0, so the cache may be stale.
+            // A purge rewrites pages, and a key that was deleted reuses page numbers from 0.
             self.cache.pages.remove(&self.key);
         }
         Ok(self.store.put(&self.key, Some(value), -1, context)?)

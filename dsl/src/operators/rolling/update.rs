@@ -12,6 +12,7 @@ use super::{
     features::Features,
     history::History,
     layout::{Layout, Plan},
+    pass::Stage,
     recent::Position,
     rows::{Result, Row, Rows},
 };
@@ -22,6 +23,8 @@ use crate::{
 
 /// The cell that is stored if an input ignores the record, for example because its value is `None`.
 const NULL_CELL: u8 = 0;
+/// A purge leaves the entries that have only just expired to the next record of their key.
+const PURGE_DELAY_MS: i64 = 1_000;
 
 /// The state for processing one record. Only `layout` and the page cache carry information over to the next record.
 pub(super) struct Update {
@@ -33,6 +36,8 @@ pub(super) struct Update {
     bands: Bands,
     pub(super) features: Features,
     pub(super) key: Vec<u8>,
+    /// The inputs in which the record does not count for later ones.
+    pub(super) withheld: Vec<usize>,
     cells: Vec<u8>,
     buffer: Vec<u8>,
     incomplete_until: i64,
@@ -50,6 +55,7 @@ impl Update {
             bands: Bands::default(),
             features: Features::new(plan),
             key: Vec::new(),
+            withheld: Vec::new(),
             cells: Vec::new(),
             buffer: Vec::new(),
             incomplete_until: -1,
@@ -96,7 +102,12 @@ impl Update {
                 && extract(slot.input, &mut self.buffer)?
             {
                 if slot.kind.is_distinct() {
-                    let (previous, value) = (self.rows.last_seen(index, &self.buffer)?, &self.buffer[..]);
+                    let value = &self.buffer[..];
+                    let previous = if slot.is_delayed {
+                        -1
+                    } else {
+                        self.rows.last_seen(index, value)?
+                    };
                     Occurrence { previous, value }.put(&mut self.cells);
                 } else {
                     slot.kind
@@ -123,59 +134,122 @@ impl Update {
             None => self.history.clear(&self.layout, cutoff),
         }
         self.make_cells(time, extract)?;
-        let (layout, history) = (&self.layout, &mut self.history);
-        if self.cells.iter().any(|byte| *byte != NULL_CELL) {
-            history.records.push(time, &self.cells);
-        }
-        if !is_emitted && history.counters.is_empty() && !may_overflow(layout, &self.cells)? {
+        self.withheld.clear();
+        let may_lack_record = !is_emitted || self.layout.passes.len() > 1;
+        let may_overflow = may_lack_record && may_overflow(&self.layout, &self.cells)?;
+        if !is_emitted && self.history.counters.is_empty() && !may_overflow {
+            self.push(time);
             return Ok(());
         }
-        let end = if is_injected("RollingSeesLaterRecords") {
-            time.max(history.newest)
-        } else {
-            time
+        // The horizons of a label from before the cutoff are no longer stored.
+        let at = match time < cutoff || is_injected("RollingSeesLaterRecords") {
+            true => time.max(cutoff).max(self.history.newest),
+            false => time,
         };
-        self.bands.fill(&mut self.rows, layout, history, end)?;
-        for counter in &mut history.counters {
-            counter.add(time, &self.cells)?;
+        self.run(Stage::WithoutRecord, at)?;
+        self.push(time);
+        self.run(Stage::WithRecord, at)?;
+        if may_overflow {
+            self.run(Stage::OverflowCheck, at)?;
         }
-        self.bands
-            .finish(layout, history, time, &self.cells, &mut self.features)
+        Ok(())
     }
 
-    /// Writes the record that `evaluate` has prepared. `cutoff` is the oldest timestamp that is not late.
+    fn push(&mut self, time: i64) {
+        if self.cells.iter().any(|byte| *byte != NULL_CELL) {
+            self.history.records.push(time, &self.cells);
+        }
+    }
+
+    #[inline]
+    fn run(&mut self, stage: Stage, time: i64) -> Result<()> {
+        let Self {
+            layout, history, bands, ..
+        } = self;
+        for pass in layout.passes.iter().filter(|pass| pass.stage == stage) {
+            let cells: &[u8] = if stage == Stage::WithoutRecord {
+                &[]
+            } else {
+                &self.cells
+            };
+            bands.fill(&mut self.rows, layout, pass, history, time)?;
+            bands.finish(layout, pass, history, time, cells, &mut self.features)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the record's entry with one that lacks the withheld inputs.
+    fn withhold(&mut self, time: i64) -> Result<()> {
+        let is_own = |other: i64, cells: &[u8]| other == time && cells == self.cells;
+        let Some(all) = self.history.records.take(is_own)? else {
+            return Ok(());
+        };
+        self.cells.clear();
+        let mut all = Reader(&all);
+        for slot in &self.layout.slots {
+            let counts = slot.as_ref().is_some_and(|slot| !self.withheld.contains(&slot.input));
+            put_field(all.field()?.filter(|_| counts), &mut self.cells);
+        }
+        self.push(time);
+        Ok(())
+    }
+
+    fn write_catalog(&mut self, context: &dyn UpdateContext) -> Result<()> {
+        if let Some(catalog) = &self.catalog {
+            catalog.write(&self.rows.store, context)?;
+            self.catalog = None;
+        }
+        Ok(())
+    }
+
+    /// Runs one step of [`History::purge`] for a key.
+    pub(super) fn purge(&mut self, key: &[u8], cutoff: i64, context: &dyn UpdateContext) -> Result<bool> {
+        self.write_catalog(context)?;
+        self.rows.select(key);
+        let Some(head) = self.rows.get(Row::Head)? else {
+            return Ok(true);
+        };
+        self.history.read(&self.layout, head)?;
+        // Queries can go back by the grace period from the newest record of the key.
+        let queried_from = self.history.newest.saturating_sub(self.features.plan.grace);
+        let cutoff = cutoff.min(queried_from).saturating_sub(PURGE_DELAY_MS);
+        self.history.purge(&mut self.rows, &self.layout, cutoff, context)
+    }
+
+    /// Writes the record that `evaluate` has prepared. `cutoff` is the oldest timestamp that can still have a result.
     pub(super) fn store(&mut self, idle_keys: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
+        let time = context.timestamp();
+        self.write_catalog(context)?;
+        if !self.withheld.is_empty() {
+            self.withhold(time)?;
+        }
         let Self {
             layout, rows, history, ..
         } = self;
-        let time = context.timestamp();
-        if let Some(catalog) = &self.catalog {
-            catalog.write(&rows.store, context)?;
-            self.catalog = None;
+        for counter in &mut history.counters {
+            counter.add(rows, time, &self.cells)?;
         }
         if history.newest < 0 {
             idle_keys.schedule(&self.key, time, context)?;
         }
         history.newest = history.newest.max(time);
-        history.trim_and_seal(
-            rows,
-            layout,
-            if is_injected("RollingTrimsWithinGrace") {
-                time
-            } else {
-                cutoff
-            },
-            context,
-        )?;
+        // An old label must stay in the log of records until its distinct values have their rows.
+        let keep_from = if is_injected("RollingTrimsWithinGrace") {
+            time
+        } else {
+            cutoff.min(time)
+        };
+        history.trim_and_seal(rows, layout, keep_from, context)?;
         history.write(layout, &mut self.buffer);
         rows.put(Row::Head, &self.buffer, context)?;
         rows.delete_obsolete(context)?;
-        for (index, slot) in layout.slots.iter().enumerate() {
-            if slot.as_ref().is_some_and(|slot| slot.kind.is_distinct())
-                && let Some(Occurrence { previous, value }) = Occurrence::read(&self.cells, index)?
-                && previous < time
-            {
-                rows.put(Row::Value(index, value), &time.to_be_bytes(), context)?;
+        for (index, slot) in layout.distinct_slots() {
+            match Occurrence::read(&self.cells, index)? {
+                Some(new) if slot.is_delayed => rows.put(Row::Occurrence(index, new.value, time), &[], context)?,
+                Some(new) if new.previous < time => {
+                    rows.put(Row::Value(index, new.value), &time.to_be_bytes(), context)?
+                }
+                _ => {}
             }
         }
         Ok(())
