@@ -33,6 +33,7 @@ pub struct Redis {
     prefix: String,
     as_hash: bool,
     expire: Option<Duration>,
+    expires_by_event_time: bool,
 }
 
 impl Redis {
@@ -43,6 +44,7 @@ impl Redis {
             prefix: prefix.into(),
             as_hash: false,
             expire: None,
+            expires_by_event_time: false,
         }
     }
 
@@ -67,7 +69,14 @@ impl Redis {
 
     /// Lets each key expire this long after its last write. By default, keys do not expire.
     pub fn expire(mut self, after: Duration) -> Self {
-        self.expire = Some(after);
+        (self.expire, self.expires_by_event_time) = (Some(after), false);
+        self
+    }
+
+    /// Lets each key expire this long after the timestamp of its record, however late that is written. A record that has
+    /// already expired deletes its key. For rolling features, pass at most their horizon. It replaces [`expire`](Self::expire).
+    pub fn expire_by_event_time(mut self, after: Duration) -> Self {
+        (self.expire, self.expires_by_event_time) = (Some(after), true);
         self
     }
 
@@ -83,7 +92,10 @@ impl Redis {
         Ok(Target::Keys {
             prefix: self.prefix.clone(),
             as_hash: self.as_hash,
-            expire_ms: expire_ms.map(|ms| ms.to_string()),
+            expiry: expire_ms.map(|ms| writer::Expiry {
+                ms: ms as i64,
+                by_event_time: self.expires_by_event_time,
+            }),
         })
     }
 }

@@ -29,12 +29,28 @@ local reply = redis.pcall(unpack(ARGV, 2))
 if type(reply) == 'table' and reply.err then redis.call('SET', KEYS[1], ARGV[1]) end
 return reply";
 
-/// The destination of the records. Numeric options are already formatted as command arguments.
+#[derive(Clone, Copy)]
+pub(super) struct Expiry {
+    pub(super) ms: i64,
+    pub(super) by_event_time: bool,
+}
+
+impl Expiry {
+    /// Returns the option of `SET`, the command for a hash, and their argument, which Redis requires to be positive.
+    fn of(self, record: &SinkRecord) -> (&'static str, &'static str, i64) {
+        match self.by_event_time {
+            true => ("PXAT", "PEXPIREAT", record.timestamp.max(0).saturating_add(self.ms)),
+            false => ("PX", "PEXPIRE", self.ms),
+        }
+    }
+}
+
+/// The destination of the records.
 pub(super) enum Target {
     Keys {
         prefix: String,
         as_hash: bool,
-        expire_ms: Option<String>,
+        expiry: Option<Expiry>,
     },
     Stream {
         name: String,
@@ -70,8 +86,8 @@ impl Target {
             Self::Keys {
                 prefix,
                 as_hash,
-                expire_ms,
-            } => replace_keys(records, prefix, *as_hash, expire_ms.as_deref(), commands),
+                expiry,
+            } => replace_keys(records, prefix, *as_hash, *expiry, commands),
             Self::Stream {
                 name,
                 layout,
@@ -101,7 +117,7 @@ fn replace_keys(
     records: &[SinkRecord],
     prefix: &str,
     as_hash: bool,
-    expire_ms: Option<&str>,
+    expiry: Option<Expiry>,
     commands: &mut Pipeline,
 ) -> Result<(), &'static str> {
     let (mut seen, mut latest) = (HashSet::with_capacity(records.len()), Vec::with_capacity(records.len()));
@@ -128,14 +144,15 @@ fn replace_keys(
     }
     let mut strings = Vec::new();
     for (key, record, fields) in latest.iter().rev() {
-        match (record.value.as_deref().filter(|_| !as_hash), expire_ms) {
+        let expiry = expiry.map(|expiry| expiry.of(record));
+        match (record.value.as_deref().filter(|_| !as_hash), expiry) {
             (Some(value), None) => strings.extend([&key[..], value]),
-            (Some(value), Some(ms)) => _ = begin(commands, "SET", record, 0).arg((key, value, "PX", ms)),
+            (Some(value), Some((option, _, ms))) => _ = begin(commands, "SET", record, 0).arg((key, value, option, ms)),
             (None, _) if fields.is_empty() => {}
             (None, _) => {
                 append(begin(commands, "HSET", record, fields.len()).arg(key), fields);
-                if let Some(ms) = expire_ms {
-                    commands.cmd("PEXPIRE").arg((key, ms));
+                if let Some((_, command, ms)) = expiry {
+                    commands.cmd(command).arg((key, ms));
                 }
             }
         }

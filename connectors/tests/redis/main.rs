@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod bad_input;
+mod features;
 #[macro_use]
 #[path = "../harness/mod.rs"]
 mod harness;
