@@ -45,14 +45,7 @@ pub struct Row {
     pub features: FeatureColumns,
 }
 
-/// A payment or a chargeback. Both are merged into one stream that is keyed by terminal.
-#[derive(Serialize, Deserialize)]
-enum Event {
-    Payment(Row),
-    Chargeback,
-}
-
-millstream::json_serde!(Payment, Chargeback, Row, Event);
+millstream::json_serde!(Payment, Chargeback, Row);
 
 /// Returns the feature rows and the chargebacks, both keyed by payment ID. Records before `cut_over` come from files.
 fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
@@ -83,21 +76,19 @@ fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Ro
         )
     });
 
-    let mut terminal = Rolling::<Event>::named("terminal");
-    terminal.count_if("chargebacks", [days(3), days(14)], |e| matches!(e, Event::Chargeback));
-    let payments = payments.map(|_, (terminal, row)| (*terminal, Event::Payment(row.clone())));
-    let events = chargebacks.map(|_, c| (c.terminal, Event::Chargeback)).merge(&payments);
-    let rows = events.group_by_key().rolling(terminal, |event, r| match event {
-        Event::Payment(row) => Some(Row {
+    let mut reported = Rolling::<Chargeback>::named("reported");
+    reported.count("chargebacks", [days(3), days(14)]);
+    let terminals = payments
+        .map(|_, terminal_and_row| terminal_and_row.clone())
+        .group_by_key();
+    let rows = terminals
+        .rolling_with(Rolling::named("terminal"), |row, r| Row {
             features: row.features.clone().and(r),
             ..*row
-        }),
-        Event::Chargeback => None,
-    });
-    (
-        rows.filter_map(|_, row| row.clone().map(|row| (row.id, row))),
-        chargebacks,
-    )
+        })
+        .with_stream(&chargebacks.group_by(|_, chargeback| chargeback.terminal), reported)
+        .into_stream();
+    (rows.select_key(|_, row| row.id), chargebacks)
 }
 
 /// Writes each payment's row with its label to `training-set`.
