@@ -41,6 +41,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait between polls, in case a client misses a wake-up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const REQUEST_TOPIC_CONFIGS: &[(&str, &str)] = &[("message.timestamp.type", "LogAppendTime")];
 
 /// Adds methods to every [`Cluster`] that create topics, and write and read typed records.
 pub trait ClusterExt: Cluster {
@@ -50,26 +51,21 @@ pub trait ClusterExt: Cluster {
     /// # Errors
     /// Fails if the cluster rejects a topic or does not respond within 30 s.
     fn create_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
-        let topic_names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let mut admin = self.admin("millstream-topics")?;
-        let missing = missing_topics(admin.as_mut(), &topic_names)?;
-        if missing.is_empty() {
-            return Ok(());
-        }
-        let info = |name: &String| TopicInfo::new(name, partitions, -1, &[]);
-        let topics: Vec<TopicInfo> = missing.iter().map(info).collect();
-        admin.create_topics(&topics, TIMEOUT)?;
-        // Brokers learn of a topic shortly after the controller has created it.
-        let start = Instant::now();
-        while !missing_topics(admin.as_mut(), &topic_names)?.is_empty() {
-            if start.elapsed() > TIMEOUT {
-                return Err(timeout_error(
-                    "has created the topics, but does not list them in its metadata",
-                ));
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(())
+        create_missing(self.admin("millstream-topics")?, names, partitions, &[])
+    }
+
+    /// Like [`create_topics`](Self::create_topics), with `message.timestamp.type=LogAppendTime`, which the
+    /// [requests](crate::prelude::StreamsBuilder::requests) of an exact topology need. Existing topics are not changed.
+    ///
+    /// # Errors
+    /// As for `create_topics`.
+    fn create_request_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
+        create_missing(
+            self.admin("millstream-topics")?,
+            names,
+            partitions,
+            REQUEST_TOPIC_CONFIGS,
+        )
     }
 
     /// Writes records with the current time and waits until all are acknowledged. They are partitioned by key as in
@@ -191,4 +187,26 @@ pub(crate) fn decode<T>(serde: &dyn Serde<T>, bytes: Option<&[u8]>, at: &SerdeCo
         None => value = serde.null(),
     }
     value.ok_or_else(|| failed("null, but the type has no null: read it as an Option".into()))
+}
+
+fn create_missing(mut admin: Box<dyn Admin>, names: &[&str], partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
+    let topic_names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+    let missing = missing_topics(admin.as_mut(), &topic_names)?;
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let info = |name: &String| TopicInfo::new(name, partitions, -1, configs);
+    let topics: Vec<TopicInfo> = missing.iter().map(info).collect();
+    admin.create_topics(&topics, TIMEOUT)?;
+    // Brokers learn of a topic shortly after the controller has created it.
+    let start = Instant::now();
+    while !missing_topics(admin.as_mut(), &topic_names)?.is_empty() {
+        if start.elapsed() > TIMEOUT {
+            return Err(timeout_error(
+                "has created the topics, but does not list them in its metadata",
+            ));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
 }

@@ -1,5 +1,10 @@
 //! `POST /requests/TOPIC/KEY`: sends the body as a request to the topology, and returns the reply as JSON.
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use axum::{
     body::Body,
@@ -7,7 +12,7 @@ use axum::{
         Path, Query,
         rejection::{PathRejection, QueryRejection},
     },
-    http::{HeaderMap, HeaderValue, StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
     routing::{MethodRouter, post},
 };
@@ -18,6 +23,7 @@ use super::{json, reply::json_text};
 use crate::{
     client::{RequestError, Requester},
     dsl::{
+        operators::request_headers::TRACE,
         serde::{RowText, SerdeError, SharedSerde},
         store::StoreSerdes,
     },
@@ -32,7 +38,8 @@ const MAX_TIMEOUT_MS: u64 = 30_000;
 struct TextRequest<'a> {
     key: &'a str,
     value: &'a str,
-    id: Option<&'a [u8]>,
+    headers: &'a HeaderMap,
+    deadline: Option<SystemTime>,
     timeout: Option<Duration>,
 }
 
@@ -66,6 +73,8 @@ impl fmt::Debug for Endpoints {
 #[serde(deny_unknown_fields)]
 struct Options {
     timeout_ms: Option<u64>,
+    /// Counts from the receipt of the request.
+    deadline_ms: Option<u32>,
 }
 
 impl Endpoints {
@@ -77,8 +86,17 @@ impl Endpoints {
             let key = keys.parse_text(call.key).map_err(|error| invalid("key", error))?;
             let value = values.parse_text(call.value).map_err(|error| invalid("body", error))?;
             let mut request = client.request(key, value);
-            if let Some(id) = call.id {
+            if let Some(id) = call.headers.get(ID_HEADER) {
                 request = request.id(id);
+            }
+            for (name, value) in TRACE
+                .into_iter()
+                .filter_map(|name| Some((name, call.headers.get(name)?)))
+            {
+                request = request.header(name, value);
+            }
+            if let Some(deadline) = call.deadline {
+                request = request.deadline(deadline);
             }
             if let Some(timeout) = call.timeout {
                 request = request.timeout(timeout);
@@ -123,11 +141,15 @@ impl Endpoints {
             let why = format!("timeout_ms must be between 1 and {MAX_TIMEOUT_MS}");
             return Err(Failure::invalid(StatusCode::BAD_REQUEST, why));
         }
+        let deadline = options
+            .deadline_ms
+            .map(|ms| SystemTime::now() + Duration::from_millis(ms.into()));
         let value = self.read(body).await?;
         let reply = endpoint(TextRequest {
             key: &key,
             value: &value,
-            id: headers.get(ID_HEADER).map(HeaderValue::as_bytes),
+            headers: &headers,
+            deadline,
             timeout: options.timeout_ms.map(Duration::from_millis),
         })?;
         Ok(reply.await?)

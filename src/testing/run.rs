@@ -84,7 +84,7 @@ impl<'a> Simulation<'a> {
         let cluster = MemoryCluster::with_topic_ids_after(0, config, clock.clone());
         for (name, partitions) in &plan.topics {
             cluster
-                .create_topic(name, *partitions, &[])
+                .create_topic(name, *partitions, plan.topic_configs(name))
                 .map_err(|e| e.to_string())?;
         }
         let aborts = if plan.is_exactly_once() { 50 } else { 0 };

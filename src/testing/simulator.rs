@@ -513,6 +513,22 @@ fn encode<T>(serde: &dyn Serde<T>, value: &T) -> Result<Option<Vec<u8>>, String>
 }
 
 impl Plan {
+    /// Returns the configs that any version requires of a topic.
+    pub(super) fn topic_configs(&self, topic: &str) -> &'static [(&'static str, &'static str)] {
+        let versions = self
+            .rollouts
+            .iter()
+            .map(|rollout| &rollout.version.topology)
+            .chain([&self.topology]);
+        match versions
+            .flat_map(Topology::broker_time_topics)
+            .any(|name| **name == *topic)
+        {
+            true => crate::client::REQUEST_TOPIC_CONFIGS,
+            false => &[],
+        }
+    }
+
     pub(super) fn version(&self) -> Version {
         Version {
             config: self.config.clone(),

@@ -130,6 +130,9 @@ impl Task {
     /// Applies the log state that was found when the task was opened. `sources` is in input order.
     pub fn adopt(&mut self, logs: TaskLogs, sources: Vec<SourceLog>) {
         self.logs = logs;
+        if self.graph.context().starts_serving_requests() {
+            (self.dirty, self.logs.wants_commit) = (true, true);
+        }
         for (input, log) in self.inputs.iter_mut().zip(sources) {
             input.log = log;
             // The age of the committed offset is unknown. Commit it again, so that the broker does not expire it.

@@ -1,7 +1,8 @@
 //! Sends a request to the topology of a driver and returns its reply.
 use super::{DriverError, Result, TopologyTestDriver, output::read_part};
 use crate::{
-    operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT, TICKET},
+    engine::requests::TICKET,
+    operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
     serde::{DefaultSerde, SerdeContext},
 };
 
@@ -26,7 +27,7 @@ impl TopologyTestDriver {
         let (mut position, mut reply) = (0, None);
         self.for_each_produced(|record| {
             position += 1;
-            // Other output of the request has the same headers as the reply, plus the `TICKET` header.
+            // Repartition topics and dead letters have the headers of the reply too, plus the `TICKET` header.
             let headers = record.headers.filter(|headers| headers.last(TICKET).is_none());
             let Some(headers) = headers.filter(|_| position > earlier_record_count && reply.is_none()) else {
                 return;

@@ -40,9 +40,7 @@ pub struct TaskContext {
     /// The default bound on timestamps counts from this time if the wall clock is earlier. That of a test driver starts in 1970.
     pub(crate) earliest_now_ms: Cell<i64>,
     pub(crate) effects: Effects,
-    /// Used by request and reply (`topology/requests.rs`). True if the current request has been replied to, or has
-    /// reached a node that can lead to a reply later. If it stays false, an operator has dropped the request.
-    pub(crate) request_continues: Cell<bool>,
+    pub(crate) requests: super::requests::Requests,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,
     commit_requested: Cell<bool>,
@@ -94,7 +92,7 @@ impl TaskContext {
             exact_rules: Default::default(),
             earliest_now_ms: Cell::new(0),
             effects: Effects::default(),
-            request_continues: Cell::new(false),
+            requests: Default::default(),
             poll: super::poll::PollState::default(),
             defers_deletions: Cell::new(false),
             commit_requested: Cell::new(false),
@@ -172,6 +170,14 @@ impl TaskContext {
     }
     pub(crate) fn dropped(&self) -> DroppedRecords {
         self.dropped.read()
+    }
+    /// Runs `process`, and returns whether it has dropped a record, as when a handler skips a failure.
+    pub(crate) fn drops_records(
+        &self,
+        process: impl FnOnce() -> super::ProcessResult,
+    ) -> Result<bool, Box<ProcessError>> {
+        let before = self.dropped().total();
+        process().map(|()| self.dropped().total() > before)
     }
     pub(crate) fn advance_stream_time(&self, timestamp: i64) {
         if timestamp > self.stream_time.get() && !self.is_global_update.get() {

@@ -64,7 +64,7 @@ impl Effects {
     }
 
     /// Runs `work` without attributing its effects to the current source record.
-    pub(super) fn without_tracking<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn without_tracking<T>(&self, work: impl FnOnce() -> T) -> T {
         let has_effects = self.has_effects.get();
         let result = work();
         self.has_effects.set(has_effects);

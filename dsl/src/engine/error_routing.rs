@@ -4,8 +4,8 @@ use std::{error::Error as _, sync::Arc};
 use millstream_state::{Headers, RecordContext, StateError};
 
 use super::{
-    Change, DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, ProcessError, ProcessErrorKind,
-    ProcessResult, RawRecord, Response, TaskContext,
+    Change, DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, LogAndContinue, ProcessError,
+    ProcessErrorKind, ProcessResult, RawRecord, Response, SourceErrors, TaskContext,
     effects::DeadLetter,
     error::{HandlerState, with_causes},
 };
@@ -124,13 +124,14 @@ impl TaskContext {
     #[cold]
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         error.handler_state = HandlerState::Handled;
-        let handlers = self.handlers();
-        if self.is_global_update.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
+        let has_own_handler = || {
+            self.source_errors(&error.node, headers)
+                .is_some_and(SourceErrors::may_skip)
+        };
+        if self.is_global_update.get() && !self.handlers().processing_of_global_tables && !has_own_handler() {
             return Err(error);
         }
-        self.call_handler(DropReason::Processing, error, timestamp, headers, |context, error| {
-            handlers.processing.on_processing_error(context, error)
-        })
+        self.call_handler(DropReason::Processing, error, timestamp, headers)
     }
     /// Calls the deserialization handler for bytes that could not be deserialized.
     #[cold]
@@ -141,39 +142,60 @@ impl TaskContext {
         headers: &Headers,
     ) -> ProcessResult {
         self.record.keep_source(raw);
-        let handlers = self.handlers();
         let reason = match error.kind {
             ProcessErrorKind::InvalidTimestamp => DropReason::InvalidTimestamp,
             _ => DropReason::Deserialization,
         };
-        let result = self.call_handler(reason, error, raw.timestamp, headers, |context, error| {
-            handlers.deserialization.on_deserialization_error(context, error)
-        });
+        let result = self.call_handler(reason, error, raw.timestamp, headers);
         self.record.release_source();
         result
     }
     /// Calls the production handler for a record that could not be written.
     #[cold]
     pub fn production_failed(&self, error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        self.call_handler(DropReason::Production, error, timestamp, headers, |context, error| {
-            self.handlers().production.on_production_error(context, error)
+        self.call_handler(DropReason::Production, error, timestamp, headers)
+    }
+    /// Writes the dead letter of a source record about which no handler decides.
+    #[cold]
+    pub(crate) fn write_dead_letter(&self, error: &ProcessError, timestamp: i64, headers: &Headers) -> ProcessResult {
+        self.with_error_context(error, timestamp, headers, |context| {
+            self.send_dead_letter(context, error)
         })
     }
 
-    /// Returns the handler that the source of the current record has set.
-    fn source_handler(&self) -> Option<&dyn ErrorHandler> {
-        let topic = self.topic().unwrap_or_default();
-        self.errors.by_source.for_topic(&topic)?.handler.as_deref()
+    /// Returns the settings of the source of the current record.
+    fn source_errors(&self, node: &str, headers: &Headers) -> Option<&SourceErrors> {
+        self.errors
+            .by_source
+            .for_topic(&self.topic()?, self.requests.is_request(node, headers))
     }
 
-    /// Calls the source's own handler or else `default_handler`, sends the dead letter and applies the response.
+    /// Calls the source's own handler, or else that of the application.
+    fn response(&self, reason: DropReason, context: &ErrorContext<'_>, error: &ProcessError) -> Response {
+        let (own, handlers) = (self.source_errors(context.node, context.headers), self.handlers());
+        if let Some(handler) = own.and_then(|own| own.handler.as_ref()) {
+            return handler.on_error(context, error);
+        }
+        let always_fails = match reason {
+            DropReason::Processing => handlers.processing.always_fails(),
+            DropReason::Production => handlers.production.always_fails(),
+            _ => handlers.deserialization.always_fails(),
+        };
+        match reason {
+            _ if always_fails && own.is_some_and(|own| own.skips_by_default) => LogAndContinue.on_error(context, error),
+            DropReason::Processing => handlers.processing.on_processing_error(context, error),
+            DropReason::Production => handlers.production.on_production_error(context, error),
+            _ => handlers.deserialization.on_deserialization_error(context, error),
+        }
+    }
+
+    /// Calls the handler, sends the dead letter and applies the response.
     fn call_handler(
         &self,
         reason: DropReason,
         error: Box<ProcessError>,
         timestamp: i64,
         headers: &Headers,
-        default_handler: impl FnOnce(&ErrorContext<'_>, &ProcessError) -> Response,
     ) -> ProcessResult {
         if is_serde_unavailable(&error) {
             return Err(error);
@@ -183,6 +205,25 @@ impl TaskContext {
                 "the table downstream would stay wrong: correct the serde, raise the size limit, or filter out such rows earlier",
             ));
         }
+        let response = self.with_error_context(&error, timestamp, headers, |context| {
+            let response = self.response(reason, context, &error);
+            self.send_dead_letter(context, &error).map(|()| response)
+        })?;
+        if response == Response::Fail {
+            return Err(error);
+        }
+        self.drop_record(&error.node, reason);
+        self.requests.note_failure(&error);
+        Ok(())
+    }
+
+    fn with_error_context<T>(
+        &self,
+        error: &ProcessError,
+        timestamp: i64,
+        headers: &Headers,
+        f: impl FnOnce(&ErrorContext<'_>) -> T,
+    ) -> T {
         let topic = self.topic();
         let source = self.record.source_for_errors().unwrap_or_default();
         let context = ErrorContext {
@@ -196,25 +237,13 @@ impl TaskContext {
             source_key: source.key.as_deref(),
             source_value: source.value.as_deref(),
         };
-        let response = match self.source_handler() {
-            Some(handler) => handler.on_error(&context, &error),
-            None => default_handler(&context, &error),
-        };
-        self.send_dead_letter(&context, &error)?;
-        match response {
-            Response::Fail => Err(error),
-            Response::Continue => {
-                self.drop_record(&error.node, reason);
-                Ok(())
-            }
-        }
+        f(&context)
     }
 
     /// Sends a dead letter with the provenance headers of KIP-1034, which existing tools understand.
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
-        let topic_of_source = context
-            .topic
-            .and_then(|topic| self.errors.by_source.for_topic(topic)?.dead_letter_topic.as_ref());
+        let own = self.source_errors(context.node, context.headers);
+        let topic_of_source = own.and_then(|own| own.dead_letter_topic.as_ref());
         let Some(topic) = topic_of_source.or(self.errors.handlers.dead_letter_topic.as_ref()) else {
             return Ok(());
         };

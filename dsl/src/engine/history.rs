@@ -55,7 +55,18 @@ impl SourceWrapper for AfterHistory {
         if !(0..self.cut_over).contains(&timestamp) || is_injected("OverlapProcessedTwice") {
             return self.inner.process(cx, raw, timestamp, headers);
         }
-        if raw.offset < self.end_offset {
+        let (cut_over, is_late) = (self.cut_over, raw.offset >= self.end_offset);
+        self.inner.skip(
+            cx,
+            raw,
+            super::Skipped {
+                timestamp,
+                cut_over,
+                is_late,
+            },
+            headers,
+        )?;
+        if !is_late {
             return Ok(());
         }
         cx.count_dropped_as(DropReason::Late);

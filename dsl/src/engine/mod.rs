@@ -39,6 +39,7 @@ mod record;
 #[doc(hidden)]
 pub mod repeats;
 mod replay;
+pub(crate) mod requests;
 mod shared;
 mod source;
 mod source_errors;
@@ -61,6 +62,7 @@ pub use handlers::{
     ProductionHandler, Response,
 };
 pub(crate) use key_reuse::KeyReuse;
+pub(crate) use partitioning::salt_for_hash;
 pub use punctuation::{Cancellable, PunctuationType, Punctuator};
 pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};
@@ -88,7 +90,7 @@ pub use self::{
     poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
-    source::{SourceFactory, SourcePort},
+    source::{Skipped, SourceFactory, SourcePort},
     source_errors::SourceErrors,
     time::{Clocks, Timing, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
     versions::CompleteUntil,

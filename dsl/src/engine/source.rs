@@ -5,6 +5,15 @@ use millstream_state::Headers;
 
 use super::{NodeScope, ProcessError, ProcessResult, RawRecord, TaskContext, Upcoming};
 
+/// A record that a warm start does not process, because it is before the cut-over.
+#[derive(Clone, Copy)]
+pub struct Skipped {
+    pub(crate) timestamp: i64,
+    pub(crate) cut_over: i64,
+    /// Whether it was written after the history was loaded.
+    pub(crate) is_late: bool,
+}
+
 /// The entry point of a source topic into a task.
 pub trait SourcePort {
     /// Returns the timestamp from the source's extractor. A negative one means that the record is skipped.
@@ -36,6 +45,11 @@ pub trait SourcePort {
     ) -> ProcessResult {
         cx.deserialization_failed(error, raw, headers)
     }
+    /// Reports a record that a warm start skips, so that the retries of a request are recognized.
+    #[doc(hidden)]
+    fn skip(&self, _cx: &TaskContext, _raw: &RawRecord<'_>, _skipped: Skipped, _headers: &Headers) -> ProcessResult {
+        Ok(())
+    }
     /// Decodes and forwards. Advances the stream time of the task once the record has been read.
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
@@ -54,6 +68,9 @@ pub(crate) trait SourceWrapper {
         headers: &Headers,
     ) -> ProcessResult {
         self.inner().refuse(cx, raw, error, headers)
+    }
+    fn skip(&self, cx: &TaskContext, raw: &RawRecord<'_>, skipped: Skipped, headers: &Headers) -> ProcessResult {
+        self.inner().skip(cx, raw, skipped, headers)
     }
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
@@ -81,6 +98,9 @@ impl<W: SourceWrapper> SourcePort for WrappedSource<W> {
         headers: &Headers,
     ) -> ProcessResult {
         self.0.refuse(cx, raw, error, headers)
+    }
+    fn skip(&self, cx: &TaskContext, raw: &RawRecord<'_>, skipped: Skipped, headers: &Headers) -> ProcessResult {
+        self.0.skip(cx, raw, skipped, headers)
     }
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         self.0.intercept(cx, raw, timestamp, headers)

@@ -12,6 +12,8 @@ pub struct SourceErrors {
     /// The type of the handler if it has no fields, so that all its values behave alike.
     pub(crate) stateless_handler: Option<TypeId>,
     pub(crate) dead_letter_topic: Option<Arc<str>>,
+    /// Whether a failed record is skipped unless the application has a handler other than `LogAndFail`.
+    pub(crate) skips_by_default: bool,
 }
 
 impl SourceErrors {
@@ -22,10 +24,15 @@ impl SourceErrors {
             && is_comparable(other)
             && self.stateless_handler == other.stateless_handler
             && self.dead_letter_topic == other.dead_letter_topic
+            && self.skips_by_default == other.skips_by_default
+    }
+
+    pub(crate) fn may_skip(&self) -> bool {
+        self.handler.is_some() || self.skips_by_default
     }
 
     pub(crate) fn is_set(&self) -> bool {
-        self.handler.is_some() || self.dead_letter_topic.is_some()
+        self.may_skip() || self.dead_letter_topic.is_some()
     }
 }
 
@@ -35,6 +42,8 @@ impl SourceErrors {
 pub(crate) struct ErrorsByTopic {
     names: Vec<(String, SourceErrors)>,
     patterns: Vec<(Regex, SourceErrors)>,
+    /// The settings for the requests in a repartition topic, whatever other sources feed it.
+    pub(crate) of_requests: Vec<(String, SourceErrors)>,
 }
 
 impl ErrorsByTopic {
@@ -50,8 +59,9 @@ impl ErrorsByTopic {
         }
     }
 
-    pub(super) fn for_topic(&self, topic: &str) -> Option<&SourceErrors> {
-        if let Some((_, errors)) = self.names.iter().find(|(name, _)| name == topic) {
+    pub(super) fn for_topic(&self, topic: &str, is_request: bool) -> Option<&SourceErrors> {
+        let of_requests = self.of_requests.iter().filter(|_| is_request);
+        if let Some((_, errors)) = of_requests.chain(&self.names).find(|(name, _)| name == topic) {
             return Some(errors);
         }
         let mut patterns = self.patterns.iter();
@@ -60,12 +70,12 @@ impl ErrorsByTopic {
     }
 
     fn all(&self) -> impl Iterator<Item = &SourceErrors> {
-        let named = self.names.iter().map(|(_, errors)| errors);
+        let named = self.names.iter().chain(&self.of_requests).map(|(_, errors)| errors);
         named.chain(self.patterns.iter().map(|(_, errors)| errors))
     }
 
     pub(super) fn has_handlers(&self) -> bool {
-        self.all().any(|errors| errors.handler.is_some())
+        self.all().any(SourceErrors::may_skip)
     }
 
     pub(super) fn has_dead_letters(&self) -> bool {

@@ -23,7 +23,7 @@ pub fn record_key(topology: &Topology, store: &str, logged: &[u8]) -> Option<Vec
     }
     let (nodes, name) = (&topology.inner.nodes, &store.spec.name);
     if store.mover.is_some() && store_users(nodes, name).any(|n| nodes[n].role == Role::Requests) {
-        // A request ID is followed by the record key. The replies in the same task lack that key.
+        // A request ID is followed by the record key. Replies lack that key, and follow their IDs.
         let mut row = Reader(logged);
         let has_key = name.ends_with("-request-ids") && row.bytes().is_ok() && !row.is_empty();
         return has_key.then(|| row.0.to_vec());

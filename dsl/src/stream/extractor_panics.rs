@@ -16,7 +16,7 @@ impl<K, V> Consumed<K, V> {
         if !matches!(self.extractor, TimestampExtractor::Custom(_)) {
             return source;
         }
-        let (routes, has_handler) = (self.routes_extractor_panics, self.errors.handler.is_some());
+        let (routes, has_handler) = (self.routes_extractor_panics, self.errors.may_skip());
         Arc::new(
             move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
                 let (inner, cx) = (source.instantiate(scope)?, scope.context());

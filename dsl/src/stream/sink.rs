@@ -116,6 +116,8 @@ struct Sink<K, V> {
     /// Whether the partition is chosen by hashing the key bytes of the input record, instead of the bytes that this
     /// sink writes. Earlier releases partitioned in that way; see `topology/changes/input_partitioning.rs`.
     by_input_key: bool,
+    /// The headers of requests, which would make the record a request for the next application.
+    private_headers: Vec<&'static str>,
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,
 }
@@ -128,7 +130,9 @@ impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
         let by_input_key = scope.by_input_key.contains(&self.topic);
         let has_input_keys = scope.context().keeps_input_keys;
+        let private_headers = scope.context().requests.plan.private_headers.get(scope.name());
         Ok(port(Sink {
+            private_headers: private_headers.cloned().unwrap_or_default(),
             name: scope.name().clone(),
             index: scope.sink(),
             topic: scope.sink_topic.clone().unwrap_or_else(|| self.topic.clone()),
@@ -172,6 +176,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
                 Some(topic)
             }
         };
+        self.private_headers.iter().for_each(|name| headers.remove(name));
         let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);
         let input_key = self.by_input_key.then(|| self.input_key(cx, &record)).flatten();
         let mut key_buffer = self.key_buffer.borrow_mut();

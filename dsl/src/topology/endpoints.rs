@@ -56,11 +56,16 @@ impl Topology {
             .collect()
     }
 
+    /// Returns the topics of requests that need `message.timestamp.type=LogAppendTime`.
+    pub fn broker_time_topics(&self) -> &[Arc<str>] {
+        &self.inner.request_plan.broker_time_topics
+    }
+
     /// Returns the sub-topologies that consist of a reply store, each with its topic of retries.
     pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
         self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
-            // Sources are sorted by name, so the `-reply` topic precedes the `-retries` topic.
-            [TopicRef::Internal(_), retries @ TopicRef::Internal(topic)]
+            // Sources are sorted by name, so the `-retries` topic is the last.
+            [.., TopicRef::Internal(_), retries @ TopicRef::Internal(topic)]
                 if topic.name.ends_with("-retries-repartition") =>
             {
                 let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);

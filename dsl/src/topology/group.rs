@@ -38,7 +38,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildErro
             java_copartitions: java_copartitions(&writer),
             analysis,
             history: writer.history,
-            request_exits: writer.request_exits,
+            request_plan: Arc::new(writer.request_plan),
             nodes: writer.nodes,
             source_serdes: writer.source_serdes,
             stores: writer.stores,

@@ -172,7 +172,8 @@ fn missed_history_warning(writer: &TopologyWriter, index: usize) -> Option<Strin
         ),
     };
     let downstream = reachable_from(nodes, first).into_iter().chain([first]);
-    let node_without_history = downstream.filter(|n| nodes[*n].has_state()).min()?;
+    let needs_history = |n: &usize| nodes[*n].has_state() && !writer.request_plan.reply_nodes.contains(&nodes[*n].name);
+    let node_without_history = downstream.filter(needs_history).min()?;
     Some(format!(
         "{} skips history, so {} starts without it; {remedy}",
         writer.name_with_location(index),

@@ -168,11 +168,11 @@ fn instantiate_operator(
         context.wrap(&node.name, around.clone());
         port = port.wrapped(&node.name, around);
     }
+    if let Some(exit) = data.request_plan.exits.get(&node.name) {
+        port = port.wrapped(&node.name, Rc::new(exit.clone()));
+    }
     if data.history.skipping.contains(&node.name) {
         port = port.wrapped(&node.name, Rc::new(SkipHistory));
-    }
-    if data.request_exits.contains(&node.name) {
-        port = port.wrapped(&node.name, Rc::new(super::requests::RequestExit));
     }
     if let Some(switch) = scope.switch() {
         port = port.wrapped(&node.name, switch);
@@ -189,6 +189,7 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     let has_event_time_settings = data.event_time != super::EventTime::default();
     context.time.has_event_time_settings.set(has_event_time_settings);
     context.time.emits_promptly.set(has_event_time_settings);
+    context.requests.plan = data.request_plan.clone();
     context.exact_rules = data.analysis.exact_rules.clone();
     if data.event_time.exact {
         let stores = members.iter().flat_map(|n| &data.nodes[*n].stores);

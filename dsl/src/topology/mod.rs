@@ -121,7 +121,7 @@ pub(crate) struct TopologyData {
     pub(crate) analysis: Analysis,
     pub(crate) history: HistoryPlan,
     /// The nodes that can delay a request or send it to another task, before it reaches `reply`; see `requests.rs`.
-    pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
+    pub(crate) request_plan: Arc<crate::engine::requests::RequestPlan>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }

@@ -2,11 +2,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    StoreBuilder, TopologyWriter,
+    Risk, StoreBuilder, TopologyWriter,
     manifest::Kind,
-    node::{Node, Role, async_settings, internal_sink, operator_parts, reachable_from, store_owner, with_upstream},
+    node::{
+        Node, Role, async_settings, descendants, internal_sink, operator_parts, reachable_from, store_owner,
+        with_upstream,
+    },
 };
-use crate::engine::{Around, ProcessResult, TaskContext, WrappedRecord};
+use crate::engine::requests::{RequestExit, TICKET};
 
 /// A topic of requests. The first three fields are node names.
 #[derive(Clone)]
@@ -19,30 +22,21 @@ pub(crate) struct RequestSource {
     pub(crate) respond: Arc<str>,
     pub(crate) replies: StoreBuilder,
     pub(crate) reply_topics: Vec<Arc<str>>,
+    /// The headers that make a record a request.
+    pub(crate) headers: &'static [&'static str],
 }
 
-/// Wraps a node that can delay a request or send it to another task. It records that the request may still get a reply.
-pub(super) struct RequestExit;
-
-impl Around for RequestExit {
-    fn around(
-        &self,
-        cx: &TaskContext,
-        _: &WrappedRecord<'_>,
-        process: &mut dyn FnMut() -> ProcessResult,
-    ) -> ProcessResult {
-        cx.request_continues.set(true);
-        process()
-    }
-}
-
-/// Whether a request can continue later, or in another task, after this node. A custom processor counts, because it may
-/// keep a record and its headers, and forward them later.
-fn is_exit(node: &Node) -> bool {
-    internal_sink(node).is_some() || async_settings(node).is_some() || matches!(node.role, Role::Processor(_))
+/// Whether a request continues in another task or after an async call.
+fn interrupts(node: &Node) -> bool {
+    internal_sink(node).is_some() || async_settings(node).is_some()
 }
 
 impl TopologyWriter {
+    /// Whether the Kafka timestamp of a request is the time of its arrival at the broker.
+    pub(crate) fn has_arrival_times(&self) -> bool {
+        self.event_time.exact && !self.accepted.contains(&Risk::CallerClock)
+    }
+
     /// Returns the source whose requests reach a `reply` with these parents, or records a violation.
     pub(crate) fn requests_before(&mut self, reply: &Arc<str>, parents: &[Arc<str>]) -> Option<RequestSource> {
         let reaches = |source: &&RequestSource| parents.iter().any(|end| !self.path(&source.admit, end).is_empty());
@@ -65,11 +59,66 @@ impl TopologyWriter {
         &BTreeSet::from_iter(after) & &with_upstream(&self.nodes, to)
     }
 
-    /// Whether the task that reads a request also replies to it, before it reads the next request.
-    pub(crate) fn replies_at_once(&self, source: &RequestSource) -> bool {
+    /// Returns the repartition sources and async operators at which requests resume, in topology order. The flag says
+    /// whether no further one follows.
+    pub(crate) fn request_hops(&self, source: &RequestSource) -> Vec<(usize, bool)> {
+        let (nodes, path) = (&self.nodes, self.path(&source.admit, &source.respond));
+        let resumes = |n: &&usize| nodes[**n].parents.is_empty() || async_settings(&nodes[**n]).is_some();
+        let is_last = |n: usize| {
+            !descendants(nodes, n)
+                .intersection(&path)
+                .any(|n| interrupts(&nodes[*n]))
+        };
+        path.iter().filter(resumes).map(|n| (*n, is_last(*n))).collect()
+    }
+
+    /// Whether a node may keep a request and forward it later. In an exact topology, a processor must declare that.
+    /// Elsewhere, the match of a stream join can bring back the headers of a request that `to` has written.
+    fn keeps_requests(&self, node: &Node) -> bool {
+        let joins = |store: &StoreBuilder| store.settings.kind() == Kind::StreamJoin && node.uses(store);
+        match self.event_time.exact {
+            true => matches!(node.role, Role::Processor(Some(1..))),
+            false => matches!(node.role, Role::Processor(_)) || self.stores.iter().any(joins),
+        }
+    }
+
+    pub(crate) fn may_keep_requests(&self, source: &RequestSource) -> bool {
         let path = self.path(&source.admit, &source.respond);
-        let mut nodes = path.iter().map(|n| &self.nodes[*n]);
-        nodes.all(|node| internal_sink(node).is_none() && async_settings(node).is_none())
+        path.iter().any(|n| self.keeps_requests(&self.nodes[*n]))
+    }
+
+    fn plan_requests(&mut self, source: &RequestSource, path: &BTreeSet<usize>) {
+        let (Some(&admit), Some(&respond)) = (path.first(), path.last()) else {
+            return;
+        };
+        let (nodes, is_exact) = (&self.nodes, self.event_time.exact);
+        let accepts_kept_requests = !is_exact || self.may_keep_requests(source);
+        for node in path.iter().map(|n| &nodes[*n]) {
+            self.request_plan.path.insert(node.name.clone());
+            if interrupts(node) || node.name == source.respond || self.keeps_requests(node) {
+                let exit = RequestExit {
+                    name: node.name.clone(),
+                    forwards: !interrupts(node),
+                    accepts_kept_requests,
+                };
+                self.request_plan.exits.insert(node.name.clone(), exit);
+            }
+        }
+        let (plan, reply_nodes) = (&mut self.request_plan, reachable_from(nodes, respond));
+        plan.reply_nodes
+            .extend(reply_nodes.iter().map(|n| nodes[*n].name.clone()));
+        // Another service may return the ticket with its response, in a stream that also leads to `reply`.
+        let has_other_input = |n: &usize| nodes[*n].parents.iter().any(|parent| !path.contains(parent));
+        let needs_ticket = !is_exact && path.iter().skip(1).any(has_other_input);
+        let headers = [source.headers, (!needs_ticket).then_some(TICKET).as_slice()].concat();
+        for node in reachable_from(nodes, admit)
+            .difference(&reply_nodes)
+            .map(|n| &nodes[*n])
+        {
+            if node.is_sink() && internal_sink(node).is_none() {
+                plan.private_headers.insert(node.name.clone(), headers.clone());
+            }
+        }
     }
 
     pub(super) fn check_requests(&mut self) {
@@ -79,8 +128,7 @@ impl TopologyWriter {
                 let problem = "its callers would never get a reply: end the stream with reply()";
                 self.violation(&source.admit, problem);
             }
-            let exits = path.iter().map(|n| &self.nodes[*n]).filter(|node| is_exit(node));
-            self.request_exits.extend(exits.map(|node| node.name.clone()));
+            self.plan_requests(&source, &path);
             let mut reported = BTreeSet::new();
             for index in path {
                 if let Some(problem) = self.prepare_for_requests(index)

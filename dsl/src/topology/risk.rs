@@ -29,6 +29,8 @@ pub enum Risk {
     MissingHistory,
     /// Results are right only if a custom partitioner keeps each key in one partition, which is that of the joined topics.
     CustomPartitioner,
+    /// Requests have the timestamps of their callers, because their topic lacks `message.timestamp.type=LogAppendTime`.
+    CallerClock,
 }
 
 impl Risk {

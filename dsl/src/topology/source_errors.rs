@@ -1,7 +1,7 @@
 //! Decides which source's error handler and dead-letter topic apply to the records of each topic.
 use super::{
     TopologyData,
-    node::{Node, NodeKind, parents, with_upstream},
+    node::{Node, NodeKind, Role, parents, with_upstream},
 };
 use crate::engine::{ErrorsByTopic, SourceErrors};
 
@@ -25,6 +25,12 @@ fn inherited_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> 
         .then_some(first)
 }
 
+/// Returns the settings of the first topic of requests upstream of a node.
+fn request_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> {
+    let mut upstream = with_upstream(&data.nodes, index).into_iter();
+    inherited_errors(data, upstream.find(|n| data.nodes[*n].role == Role::Requests)?)
+}
+
 /// Returns the error handler and dead-letter topic for each topic that the nodes in `members` read.
 pub(super) fn by_topic(data: &TopologyData, members: &[usize], application_id: &str) -> ErrorsByTopic {
     let (nodes, mut found) = (&data.nodes, ErrorsByTopic::default());
@@ -35,6 +41,11 @@ pub(super) fn by_topic(data: &TopologyData, members: &[usize], application_id: &
         for topic in nodes[*index].source_topics() {
             let errors = inherited_errors(data, *index);
             found.add(&topic, application_id, errors.cloned().unwrap_or_default());
+            if let Some(errors) = request_errors(data, *index) {
+                found
+                    .of_requests
+                    .push((topic.full_name(application_id), errors.clone()));
+            }
         }
     }
     found

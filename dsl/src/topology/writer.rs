@@ -36,7 +36,7 @@ pub(crate) struct TopologyWriter {
     /// The nodes that read a table for a join and state `own_updates`, or may have to.
     pub(crate) own_updates: Vec<(Arc<str>, Option<super::OwnUpdates>)>,
     pub(crate) requests: Vec<super::requests::RequestSource>,
-    pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
+    pub(crate) request_plan: crate::engine::requests::RequestPlan,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,

@@ -47,8 +47,7 @@ fn back_test(payments: &Path, decisions: &Path) -> Result<(), BoxError> {
 }
 
 async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64, limit: i64) -> Result<KafkaStreams, BoxError> {
-    let payments = Consumed::topic("payments").on_error(LogAndContinue);
-    let topology = topology(payments.history_before(cut_over_ms), limit)?;
+    let topology = topology(Consumed::topic("payments").history_before(cut_over_ms), limit)?;
     let app = KafkaStreams::builder("fraud")
         .commit_when_idle(true)
         .state_dir(data.join("state"))
@@ -76,7 +75,8 @@ async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a
     );
 
     let cluster = MemoryCluster::new();
-    cluster.create_topics(&["payments", "verdicts", "decisions"], 3)?;
+    cluster.create_request_topics(&["payments"], 3)?;
+    cluster.create_topics(&["verdicts", "decisions"], 3)?;
     let app = start(cluster.clone(), data, cut_over_ms, 100_000).await?;
 
     let client = cluster.requester::<String, Payment, Decision>("payments", "verdicts")?;
@@ -85,6 +85,7 @@ async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a
     // The limit is 100,000 cents, and the file has 90,000 for this card.
     assert!(pay("p1", 8_000).await?.approved);
     assert!(pay("p1", 8_000).await?.approved, "a retry is not counted");
+    assert!(pay("p1", 999_999).await.is_err(), "the ID belongs to another amount");
     assert!(!pay("p2", 8_000).await?.approved);
 
     app.close(CloseOptions::default()).await?;

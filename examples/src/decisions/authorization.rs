@@ -69,7 +69,7 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
     let [cents] = features.sum("cents", [hours(1)], |payment| {
         i64::from(u32::try_from(payment.cents).unwrap_or(u32::MAX))
     });
-    // A payment that makes an operator fail gets an error reply, instead of stopping the service.
+    // `exact()` implies this handler, but an application that an earlier release has started still uses `new()`.
     let source = Consumed::<String, Payment>::topic(AUTHORIZATIONS).on_error(LogAndContinue);
     let cards = builder.requests(source, REPLIES).group_by_key();
     let histories = cards.rolling(features, move |_, recent| History {
@@ -89,7 +89,9 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
 
 /// Creates the topics. If the rules topic is empty, also writes the first version of the rules.
 pub(super) fn prepare(cluster: &dyn Cluster) -> Result<(), BoxError> {
-    cluster.create_topics(&[AUTHORIZATIONS, REPLIES], PARTITIONS)?;
+    cluster.create_request_topics(&[AUTHORIZATIONS], PARTITIONS)?;
+    cluster.create_request_topics(&[RULE_CHANGES], 1)?;
+    cluster.create_topics(&[REPLIES], PARTITIONS)?;
     // A versioned global table requires a topic that keeps every record and uses the broker's append time.
     let settings = [
         ("cleanup.policy", "delete"),
@@ -107,7 +109,7 @@ pub(super) fn prepare(cluster: &dyn Cluster) -> Result<(), BoxError> {
     if !admin.topics(limit)?.contains(&rules.name) {
         admin.create_topics(&[rules], limit)?;
     }
-    cluster.create_topics(&[RULES, RULE_CHANGES, UNREADABLE_RULES], 1)?;
+    cluster.create_topics(&[RULES, UNREADABLE_RULES], 1)?;
     let any = Option::<Vec<u8>>::default_serde;
     if cluster.read(RULES, any(), any())?.is_empty() {
         let first = Rules {

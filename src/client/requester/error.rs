@@ -12,7 +12,7 @@ pub enum RequestError {
     /// The timeout expired after the request was sent. The request may have been processed, or may be processed later.
     /// To get its reply, send it again with the same key and ID.
     Unknown(String),
-    /// The request is invalid or too large, and was not processed.
+    /// The request is invalid, too large or past its deadline, or reuses an ID with another value. It was not processed.
     Rejected(String),
     /// The request was processed and may have changed state, but an operator dropped it, so there is no reply. A retry
     /// fails in the same way.

@@ -4,7 +4,12 @@ mod io;
 mod metadata;
 mod pending;
 
-use std::{borrow::Borrow, fmt, sync::Arc, time::Duration};
+use std::{
+    borrow::Borrow,
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use futures::future::BoxFuture;
 
@@ -14,7 +19,7 @@ use super::{decode, writer::encode};
 use crate::{
     cluster::{Cluster, Headers},
     dsl::{
-        operators::request_headers::{REPLY_TOPIC, REQUEST_ID},
+        operators::request_headers::{DEADLINE, REPLY_TOPIC, REQUEST_ID},
         serde::{SerdeContext, SharedSerde},
     },
     error::{Error, Result},
@@ -170,6 +175,21 @@ impl<K, V, R> Request<K, V, R> {
     /// Sets how long to wait for the reply. Default: [that of the requester](Requester::timeout).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.client.limits.timeout = timeout;
+        self
+    }
+
+    /// Sets the time after which the application [rejects](RequestError::Rejected) the request instead of counting it,
+    /// as after an outage. A retry of a counted request still gets its reply. Default: none.
+    pub fn deadline(self, deadline: SystemTime) -> Self {
+        let ms = deadline.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        self.header(DEADLINE, i64::try_from(ms).unwrap_or(i64::MAX).to_string())
+    }
+
+    /// Adds a record header, such as `traceparent`.
+    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        if let Ok(message) = &mut self.message {
+            message.headers.push((name.to_owned(), Some(value.as_ref().to_vec())));
+        }
         self
     }
 

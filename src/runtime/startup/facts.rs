@@ -139,7 +139,7 @@ pub(super) struct Facts {
     pub(super) bounds: (BTreeSet<String>, Bounds),
     /// Whether the `cleanup.policy` of a topic is just `compact`.
     pub(super) only_compacts: BTreeMap<String, bool>,
-    /// A sentence for each topic setting that breaks a versioned global table.
+    /// A sentence for each topic setting that breaks requests or a versioned global table.
     pub(super) unsuitable_settings: Option<Vec<String>>,
     pub(super) counted: BTreeMap<Counted, usize>,
     pub(super) placement: Option<Placement>,

@@ -43,7 +43,10 @@ fn totals(source: Source) -> Topology {
 }
 
 fn service(source: Source) -> Topology {
-    exact(|builder| sums(&builder.requests(source, "out")).reply())
+    exact(|builder| {
+        builder.accept(millstream::dsl::topology::Risk::CallerClock);
+        sums(&builder.requests(source, "out")).reply();
+    })
 }
 
 /// Replays rows of the key `a`, each with its value and shift. Returns the output and the number of skipped rows.

@@ -61,6 +61,8 @@ pub(crate) struct ExpiryState {
     firing_at: Rc<Cell<Option<i64>>>,
     /// The highest timestamp of the sources in `fallback_sources`.
     source_time: Cell<Option<i64>>,
+    /// See [`Expiry::observe_arrival`].
+    last_arrival: Cell<Option<i64>>,
     is_handling_row: Cell<bool>,
     key: Cell<Vec<u8>>,
 }
@@ -85,10 +87,17 @@ impl Expiry {
         Ok(self.is_expired(timestamp) && self.rows.time_of(key)?.is_none())
     }
 
+    /// From the first call on, a row that is due by the wall clock also waits for a record that has arrived after its
+    /// due time. It therefore outlasts any backlog.
+    pub(crate) fn observe_arrival(&self, time: i64) {
+        self.state.last_arrival.update(|last| last.max(Some(time)));
+    }
+
     /// Returns the timestamp for a row that a processor writes now.
     pub(crate) fn row_time(&self, cx: &TaskContext) -> i64 {
         if self.by_wall_clock {
             cx.wall_clock_ms()
+                .max(self.state.last_arrival.get().unwrap_or(i64::MIN))
         } else {
             cx.current_time()
         }
@@ -103,6 +112,11 @@ impl Expiry {
     fn due_time(&self) -> Option<i64> {
         let earliest = self.rows.earliest_time(self.is_wall_clock_timer());
         Some(earliest.saturating_add(self.due_after_ms)).filter(|due| *due < i64::MAX)
+    }
+
+    fn wall_clock_due_time(&self) -> Option<i64> {
+        self.due_time()
+            .filter(|due| self.state.last_arrival.get().is_none_or(|last| *due <= last))
     }
 
     fn is_blocked(&self) -> bool {
@@ -247,7 +261,7 @@ impl Deadlines {
         let running = all
             .iter()
             .filter(|expiry| expiry.by_wall_clock && !self.wall_clock_suspended.get() && !expiry.is_blocked());
-        running.filter_map(|expiry| expiry.due_time()).min()
+        running.filter_map(|expiry| expiry.wall_clock_due_time()).min()
     }
 
     /// Allows `process` to [defer](ProcessError::is_deferral) records, and suspends wall-clock timers.
@@ -323,7 +337,7 @@ impl TaskContext {
             let now = match (scope, expiry.by_wall_clock) {
                 (Scope::WallClock | Scope::EventTime, _) if expiry.is_blocked() => return None,
                 (_, false) if expiry.clock.is_scheduled() => return None,
-                (Scope::WallClock, true) => self.wall_clock_ms(),
+                (Scope::WallClock, true) => self.wall_clock_ms().min(expiry.wall_clock_due_time()?),
                 (Scope::EventTime, false) => expiry.clock.now(),
                 (Scope::Nested(store_indices), false)
                     if store_indices.contains(&n) && !expiry.state.is_handling_row.get() =>

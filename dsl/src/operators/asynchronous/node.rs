@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     engine::{AnyPort, Children, Holding, NodeFactory, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
+    operators::requests::Hop,
     serde::SharedSerde,
     store::Store,
     stream::{Derived, KStream},
@@ -98,10 +99,11 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let plan = plan.clone();
             let open = crate::stream::factory(move |scope| {
-                let children = scope.children()?;
+                let (hop, children) = (Hop::take(scope)?, scope.children()?);
                 Operator::<K, V, W, S>::open(
                     scope,
                     plan.clone(),
+                    hop,
                     Box::new(move |cx, record| forward(&children, cx, record)),
                 )
             });

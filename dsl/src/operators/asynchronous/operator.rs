@@ -35,6 +35,7 @@ use crate::{
         receiver::handle_downstream_error,
         warnings::Throttle,
     },
+    operators::requests::Hop,
     serde::{SerdeError, SharedSerde, read, write, write_key},
     table::{encode, faults, getter},
 };
@@ -64,6 +65,7 @@ pub(super) struct Operator<K, V, W, S> {
     name: Arc<str>,
     plan: Arc<Plan<K, V, W, S>>,
     emit: Emit<K, W>,
+    hop: Hop,
     storage: Storage,
     states: Option<Rc<KeyValueStore>>,
     queue: RefCell<Queue<W>>,
@@ -83,7 +85,12 @@ pub(super) struct Operator<K, V, W, S> {
 }
 
 impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static> Operator<K, V, W, S> {
-    pub(super) fn open(scope: &mut NodeScope<'_>, plan: Arc<Plan<K, V, W, S>>, emit: Emit<K, W>) -> Fallible<AnyPort> {
+    pub(super) fn open(
+        scope: &mut NodeScope<'_>,
+        plan: Arc<Plan<K, V, W, S>>,
+        hop: Hop,
+        emit: Emit<K, W>,
+    ) -> Fallible<AnyPort> {
         let name = scope.name().clone();
         let storage = Storage::new(name.clone(), getter::key_value(scope, &plan.store)?);
         let operator = Rc::new(Self {
@@ -105,6 +112,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             name,
             plan,
             emit,
+            hop,
             storage,
         });
         let (flushed, acknowledged) = (operator.clone(), operator.clone());
@@ -444,6 +452,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 .or_else(|error| cx.operator_failed(error, timestamp, headers));
             result.or_else(|error| handle_downstream_error(cx, error, timestamp, headers))
         };
+        let forward = || self.hop.follow(cx, timestamp, headers, forward);
         cx.at_stream_time(time, || cx.with_context(&held.context, forward))?;
         row.map_or(Ok(()), |row| self.storage.delete(cx, row))
     }

@@ -3,14 +3,16 @@ use std::rc::Rc;
 
 use millstream_state::Headers;
 
-use super::headers::{CORRELATION_ID, ERROR, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID};
+use super::headers::{CORRELATION_ID, ERROR, NO_RESULT, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID, TRACE};
 use crate::serde::{
     Serde, SerdeError,
-    framing::{Malformed, Reader, put_field},
+    framing::{Malformed, Reader, put_field, put_varint},
 };
 
 /// The longest request ID or correlation ID, in bytes.
 const MAX_ID_BYTES: usize = 256;
+/// The limit of W3C Baggage. A longer trace header is not copied, so that it cannot make a reply too large.
+const MAX_TRACE_BYTES: usize = 8_192;
 
 fn header(headers: &Headers, name: &str) -> Option<Rc<[u8]>> {
     headers.last(name)?.value
@@ -19,6 +21,19 @@ fn header(headers: &Headers, name: &str) -> Option<Rc<[u8]>> {
 /// Returns the ID of a request, or `None` for an ordinary record, which expects no reply.
 pub(super) fn request_id(headers: &Headers) -> Option<Rc<[u8]>> {
     header(headers, REQUEST_ID).or_else(|| header(headers, CORRELATION_ID))
+}
+
+/// Returns the last value of each trace header.
+pub(super) fn trace_of(headers: &Headers) -> Headers {
+    let trace = Headers::new();
+    headers.for_each(|name, value| {
+        let known = TRACE.iter().find(|known| known.eq_ignore_ascii_case(name));
+        if let Some(name) = known.filter(|_| value.is_some_and(|value| value.len() <= MAX_TRACE_BYTES)) {
+            trace.remove(name);
+            trace.add(name, value);
+        }
+    });
+    trace
 }
 
 /// The reply address of one attempt of a request.
@@ -112,14 +127,65 @@ impl Reply {
         headers.add(ERROR, Some(reason.as_bytes()));
         Self { value, headers }
     }
+
+    /// Creates the error reply to a request that may have changed state.
+    pub(super) fn no_result(reason: &str) -> Self {
+        let reply = Self::error(reason);
+        reply.headers.add(NO_RESULT, Some(&[]));
+        reply
+    }
+
+    pub(super) fn unwritable() -> Self {
+        Self::no_result("its reply cannot be written, probably because it is too large; see the application's log")
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_field(self.value.as_deref(), out);
+        self.headers.for_each(|name, value| {
+            put_field(Some(name.as_bytes()), out);
+            put_field(value, out);
+        });
+    }
+
+    fn read(mut reader: Reader<'_>) -> Result<Self, Malformed> {
+        let (value, headers) = (reader.field()?.map(<[u8]>::to_vec), Headers::new());
+        while !reader.is_empty() {
+            let name = std::str::from_utf8(reader.bytes()?).map_err(|_| Malformed)?;
+            headers.add(name, reader.field()?);
+        }
+        Ok(Self { value, headers })
+    }
 }
 
 /// A row of the reply store, or an update to one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ReplyState {
-    /// Retries that arrived before the result, oldest first.
-    Pending(Vec<Address>),
+    Pending {
+        /// Retries that arrived before the result, oldest first.
+        retries: Vec<Address>,
+        /// How many copies of the request are under way, beyond the first.
+        extra_copies: u64,
+    },
     Replied(Reply),
+    /// Only an update: a copy was dropped. If it was the last, the first attempt and the retries get this error.
+    Dropped(Address, Reply),
+}
+
+impl ReplyState {
+    pub(super) fn retry(address: Address) -> Self {
+        Self::Pending {
+            retries: vec![address],
+            extra_copies: 0,
+        }
+    }
+
+    /// Creates the update for one copy that has become several.
+    pub(super) fn split(copies: u64) -> Self {
+        Self::Pending {
+            retries: Vec::new(),
+            extra_copies: copies - 1,
+        }
+    }
 }
 
 pub(super) struct ReplyStateSerde;
@@ -127,17 +193,23 @@ pub(super) struct ReplyStateSerde;
 impl Serde<ReplyState> for ReplyStateSerde {
     fn serialize(&self, outcome: &ReplyState, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         match outcome {
-            ReplyState::Pending(addresses) => {
-                out.push(0);
-                addresses.iter().for_each(|address| address.put(out));
+            ReplyState::Pending { retries, extra_copies } => {
+                if *extra_copies == 0 {
+                    out.push(0);
+                } else {
+                    out.push(2);
+                    put_varint(*extra_copies, out);
+                }
+                retries.iter().for_each(|address| address.put(out));
             }
             ReplyState::Replied(reply) => {
                 out.push(1);
-                put_field(reply.value.as_deref(), out);
-                reply.headers.for_each(|name, value| {
-                    put_field(Some(name.as_bytes()), out);
-                    put_field(value, out);
-                });
+                reply.put(out);
+            }
+            ReplyState::Dropped(address, reply) => {
+                out.push(3);
+                address.put(out);
+                reply.put(out);
             }
         }
         Ok(())
@@ -145,22 +217,16 @@ impl Serde<ReplyState> for ReplyStateSerde {
 
     fn deserialize(&self, bytes: &[u8]) -> Result<ReplyState, SerdeError> {
         let mut reader = Reader(bytes);
-        match reader.array()? {
-            [0] => {
-                let mut addresses = Vec::new();
+        match reader.array::<1>()? {
+            [tag @ (0 | 2)] => {
+                let (extra_copies, mut retries) = (if tag == 2 { reader.varint()? } else { 0 }, Vec::new());
                 while !reader.is_empty() {
-                    addresses.push(Address::read(&mut reader)?);
+                    retries.push(Address::read(&mut reader)?);
                 }
-                Ok(ReplyState::Pending(addresses))
+                Ok(ReplyState::Pending { retries, extra_copies })
             }
-            [1] => {
-                let (value, headers) = (reader.field()?.map(<[u8]>::to_vec), Headers::new());
-                while !reader.is_empty() {
-                    let name = std::str::from_utf8(reader.bytes()?).map_err(|_| Malformed)?;
-                    headers.add(name, reader.field()?);
-                }
-                Ok(ReplyState::Replied(Reply { value, headers }))
-            }
+            [1] => Ok(ReplyState::Replied(Reply::read(reader)?)),
+            [3] => Ok(ReplyState::Dropped(Address::read(&mut reader)?, Reply::read(reader)?)),
             _ => Err(Malformed.into()),
         }
     }

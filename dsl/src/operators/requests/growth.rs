@@ -1,7 +1,9 @@
 //! Moves the stored request IDs and replies when partitions are added.
 use std::sync::Arc;
 
+use super::token::unsalted_origin;
 use crate::{
+    engine::{murmur2, partition_of_hash},
     serde::{SharedSerde, framing::Reader},
     topology::growth::{Destination, OpenMover, by_key},
 };
@@ -22,8 +24,19 @@ pub(super) fn ids<K: 'static>(key: SharedSerde<K>) -> OpenMover {
     })
 }
 
-/// Returns the mover for replies that are stored in the same task as their request ID. A stored reply does not contain
-/// the request's key, so it is copied to every new partition that takes keys from the old partition.
-pub(super) fn local_replies() -> OpenMover {
-    Arc::new(|_, _| Ok(by_key(|_, _| Ok(Destination::Successors))))
+/// Returns the mover for replies. A stored reply does not contain the request's key, so it is copied to every new
+/// partition that takes keys from the old partition. That includes the partition of its token.
+pub(super) fn replies(is_repartitioned: bool) -> OpenMover {
+    Arc::new(move |router, _| {
+        let growth = router.growth;
+        Ok(by_key(move |from, token| {
+            // The retry for an unsalted token goes to two partitions, and only one of them may reply.
+            let hashed = |count| partition_of_hash(murmur2(token), count);
+            Ok(match is_repartitioned && unsalted_origin(token).is_some() {
+                true if hashed(growth.old) == from => Destination::Partition(hashed(growth.new)),
+                true => Destination::Partition(from),
+                false => Destination::Successors,
+            })
+        }))
+    })
 }

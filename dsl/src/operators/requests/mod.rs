@@ -8,28 +8,34 @@
 //! ```
 //!
 //! `repeat` stores each reply and sends it to retries. If the user's operators include a repartition or an async call,
-//! both edges to `repeat` go through repartition topics.
+//! both edges to `repeat` go through repartition topics, and an exact topology adds those of `hop.rs`.
+mod admit;
+mod arrival;
+mod deadline;
 mod format;
 mod growth;
 #[doc(hidden)]
 pub mod headers;
+mod hop;
 mod nodes;
 mod outbox;
 mod source;
+mod token;
 
 use std::{sync::Arc, time::Duration};
 
+pub(crate) use self::hop::Hop;
 use self::{
     format::{ReplyState, ReplyStateSerde},
-    source::{MAX_AHEAD_MS, RequestChecks},
+    source::RequestChecks,
 };
 use super::{merge::pass_through, repartition::added_repartition};
 use crate::{
     serde::{BytesSerde, Serde, SharedSerde},
     store::Store,
-    stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor},
+    stream::{Consumed, KStream, SinkOptions, StreamsBuilder, TimestampExtractor, sink_factory},
     topology::{
-        Builder, GraphNode, StoreBuilder, TopicRef, TopologyWriter,
+        Builder, GraphNode, SinkTarget, StoreBuilder, TopicRef, TopologyWriter,
         node::{NodeKind, Role},
         requests::RequestSource,
     },
@@ -66,7 +72,9 @@ impl Replies {
         self
     }
 
-    /// Sets how long after the first attempt a retry is recognized, by the wall clock. Default: one hour.
+    /// Sets how long after the first attempt a retry is recognized. Default: one hour.
+    ///
+    /// An exact topology compares the times at which the broker received them, and others use the wall clock.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
         self
@@ -104,9 +112,13 @@ impl StreamsBuilder {
     /// attempt. An unreadable or oversized request gets an error reply. Records without request headers are read as by
     /// [`stream`](Self::stream), and get no reply.
     ///
-    /// If a request has a lower timestamp than the previous one in its partition, it is given that previous timestamp.
-    /// A request that is more than [`max_ahead`](Consumed::max_ahead) (default: 1 s) in the future is rejected. A
-    /// timestamp from a custom extractor is used unchanged.
+    /// In an [exact](Self::exact) topology, the topic needs `message.timestamp.type=LogAppendTime`, so that the clocks
+    /// of callers do not matter. A retry with another value is rejected, and a failure gives an error reply instead of
+    /// stopping the application.
+    ///
+    /// Otherwise, a request with a lower timestamp than the previous one in its partition is given that timestamp, and
+    /// one that is more than [`max_ahead`](Consumed::max_ahead) (default: 1 s) in the future is rejected. A timestamp
+    /// from a custom extractor is used unchanged.
     ///
     /// The IDs and the replies are kept in the stores `TOPIC-request-ids` and `TOPIC-replies`.
     ///
@@ -128,11 +140,11 @@ impl StreamsBuilder {
         consumed: impl Into<Consumed<K, V>>,
         replies: impl Into<Replies>,
     ) -> KStream<K, V> {
-        let (consumed, replies) = (consumed.into(), replies.into());
+        let (mut consumed, replies): (Consumed<K, V>, Replies) = (consumed.into(), replies.into());
         let topic = consumed.topics.single();
         let in_arrival_order = !matches!(consumed.extractor, TimestampExtractor::Custom(_));
-        let max_ahead_ms = (in_arrival_order && consumed.max_ahead.is_none()).then_some(MAX_AHEAD_MS);
-        let warns_of_partition = !consumed.repartitions && !self.inner.borrow().event_time.exact;
+        let (has_max_ahead, repartitions) = (consumed.max_ahead.is_some(), consumed.repartitions);
+        consumed.errors.skips_by_default = self.inner.borrow().event_time.exact && consumed.errors.handler.is_none();
         let input = self.stream(consumed);
         let builder = &mut *self.inner.borrow_mut();
         // Another stream of the topic would see every retry, so it must not share this source.
@@ -153,12 +165,14 @@ impl StreamsBuilder {
             respond: format!("{topic}-reply").into(),
             replies: store(builder, format!("{topic}-replies"), ReplyStateSerde, ttl),
             reply_topics: replies.topics.clone(),
+            headers: headers::OF_CALLERS,
         };
         let checks = Arc::new(RequestChecks {
             topic,
             in_arrival_order,
-            max_ahead_ms,
-            warns_of_partition,
+            has_max_ahead,
+            retention_ms: crate::window::whole_millis(replies.retention),
+            repartitions,
             key,
             value,
             max_bytes: replies.max_request_bytes,
@@ -194,7 +208,12 @@ fn write_requests<K: 'static, V: 'static>(
         let name = node.name.clone();
         outbox::add_sinks(writer, &name, &source.reply_topics, None);
     }
-    let admit = nodes::admit::<K, V>(checks.key.clone(), source.retries.clone());
+    let by_arrival = writer.has_arrival_times();
+    writer
+        .request_plan
+        .broker_time_topics
+        .extend(by_arrival.then(|| checks.topic.clone()));
+    let admit = admit::admit::<K, V>(checks.key.clone(), source.retries.clone(), by_arrival);
     writer.add_processor(&source.admit, parents, admit);
     writer.set_role(&source.admit, Role::Requests);
     let retries = pass_through::<Vec<u8>, ReplyState>();
@@ -206,8 +225,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Sends each value to the caller whose [request](StreamsBuilder::requests) caused it.
     ///
     /// Call it once for each topic of requests, after merging any branches. A request should lead to one record here.
-    /// Further records are dropped with a warning. If no record arrives, the caller gets an error reply. It times out
-    /// instead if the request was dropped after a repartition, an async call or a custom processor. Tables between
+    /// Further records are dropped with a warning. If no record arrives, the caller gets an error reply. Unless the
+    /// topology is exact, it times out instead after a repartition, an async call or a custom processor. Tables between
     /// `requests` and `reply` forward every update. `build()` rejects operators between them that merge records or
     /// buffer them until event time advances.
     ///
@@ -259,24 +278,72 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
 }
 
-fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
-    let mut inputs = [source.retries.clone(), source.respond.clone()];
-    let mut store = source.replies.clone();
-    if writer.replies_at_once(source) {
-        store.mover = Some(growth::local_replies());
-    } else {
-        inputs = inputs.map(|parent| {
-            let (key, value) = (Arc::new(BytesSerde), Arc::new(ReplyStateSerde));
-            // The names derive from that of the parent, so the builder's counter is not needed.
-            added_repartition::<Vec<u8>, ReplyState>(&mut Builder::default(), &parent, key, value)(
-                parent.clone(),
-                writer,
-            )
-        });
-        writer.copartition(&inputs);
+/// Adds a repartition topic to the reply store, and returns its source.
+fn add_topic(writer: &mut TopologyWriter, name: &str, parent: Arc<str>) -> Arc<str> {
+    let (key, value) = (Arc::new(BytesSerde), Arc::new(ReplyStateSerde));
+    // The name is not generated, so the builder's counter is not needed.
+    added_repartition::<Vec<u8>, ReplyState>(&mut Builder::default(), name, key, value)(parent, writer)
+}
+
+fn add_retries_topic(writer: &mut TopologyWriter, retries: &Arc<str>) -> Arc<str> {
+    let (first, source) = (writer.nodes.len(), add_topic(writer, retries, retries.clone()));
+    // This is no custom partitioner for a deployment or a move, because it includes the default partition.
+    let partitioner = |_: &str, token: &Vec<u8>, _: &ReplyState, count: i32| token::possible_partitions(token, count);
+    for node in &mut writer.nodes[first..] {
+        if let NodeKind::Sink {
+            target: SinkTarget::Internal(topic),
+            factory,
+        } = &mut node.kind
+        {
+            *factory = sink_factory::<Vec<u8>, ReplyState>(SinkOptions {
+                key: Arc::new(BytesSerde),
+                value: Arc::new(ReplyStateSerde),
+                reuse_key_bytes: false,
+                topic: topic.name.clone(),
+                topic_fn: None,
+                partitioner: Some(Arc::new(partitioner)),
+            });
+        }
     }
+    source
+}
+
+/// Adds the topics of the reply store in the order of the hops. That order breaks ties between the updates for one
+/// request, so the store learns of each copy before it learns that the copy was dropped.
+fn add_topics(writer: &mut TopologyWriter, source: &RequestSource, hops: &[(usize, bool)]) -> Vec<Arc<str>> {
+    let (mut inputs, mut outcomes) = (vec![add_retries_topic(writer, &source.retries)], source.respond.clone());
+    if writer.event_time.exact {
+        let mut last_hops = vec![outcomes];
+        for (index, is_last) in hops {
+            let reporter = hop::add_reporter(writer, *index);
+            match is_last {
+                true => last_hops.push(reporter),
+                false => inputs.push(add_topic(
+                    writer,
+                    &format!("{}-{}", source.respond, inputs.len()),
+                    reporter,
+                )),
+            }
+        }
+        outcomes = format!("{}-or-error", source.respond).into();
+        writer.add_processor(&outcomes, &last_hops, pass_through::<Vec<u8>, ReplyState>());
+    }
+    inputs.push(add_topic(writer, &source.respond, outcomes));
+    writer.copartition(&inputs);
+    inputs
+}
+
+fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
+    let (hops, mut store) = (writer.request_hops(source), source.replies.clone());
+    let may_wait = !hops.is_empty() || writer.may_keep_requests(source);
+    store.mover = Some(growth::replies(!hops.is_empty()));
+    let inputs = match hops.is_empty() {
+        true => vec![source.retries.clone(), source.respond.clone()],
+        false => add_topics(writer, source, &hops),
+    };
     let name = &source.replies.spec.name;
-    writer.add_processor(name, &inputs, nodes::repeat(source.reply_topics.clone()));
+    let repeat = nodes::repeat(source.reply_topics.clone(), writer.has_arrival_times(), may_wait);
+    writer.add_processor(name, &inputs, repeat);
     writer.set_role(name, Role::Requests);
     writer.add_store(store, std::slice::from_ref(name));
     outbox::add_sinks(writer, name, &source.reply_topics, None);

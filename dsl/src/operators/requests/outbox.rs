@@ -1,6 +1,8 @@
 //! Writes replies, through one sink for each reply topic that the application allows.
 use std::sync::Arc;
 
+use millstream_state::Headers;
+
 use super::{
     format::{Address, Reply},
     headers::{CORRELATION_ID, REPLY_PARTITION, REPLY_TOPIC},
@@ -145,8 +147,32 @@ impl Outbox {
         }
     }
 
-    pub(super) fn send(&self, cx: &TaskContext, address: &Address, reply: &Reply, timestamp: i64) -> ProcessResult {
+    /// Sends a reply with the `trace` headers. If it cannot be written, sends [`Reply::unwritable`] and returns false.
+    pub(super) fn send(
+        &self,
+        cx: &TaskContext,
+        address: &Address,
+        reply: &Reply,
+        trace: &Headers,
+        timestamp: i64,
+    ) -> Result<bool, Box<ProcessError>> {
+        let is_skipped = cx.drops_records(|| self.write(cx, address, reply, trace, timestamp))?;
+        if is_skipped {
+            self.write(cx, address, &Reply::unwritable(), cx.no_headers(), timestamp)?;
+        }
+        Ok(!is_skipped)
+    }
+
+    fn write(
+        &self,
+        cx: &TaskContext,
+        address: &Address,
+        reply: &Reply,
+        trace: &Headers,
+        timestamp: i64,
+    ) -> ProcessResult {
         let headers = reply.headers.clone();
+        trace.for_each(|name, value| headers.add(name, value));
         headers.add(CORRELATION_ID, Some(&address.correlation));
         let delivery = Delivery {
             value: reply.value.clone(),

@@ -4,19 +4,23 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::Headers;
 
 use super::{
-    format::{Address, Reply, request_id},
+    arrival::{Arrival, digest},
+    deadline::{DeadlineClock, deadline},
+    format::{Address, Reply, request_id, trace_of},
+    headers::ARRIVAL,
     outbox::Outbox,
 };
 use crate::{
     engine::{
-        DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SinkTopic, SourceFactory, SourcePort,
-        SourceWrapper, TaskContext, WrappedSource, murmur2, partition_of_hash, warnings::Throttle,
+        DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SinkTopic, Skipped,
+        SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource, murmur2, partition_of_hash,
+        warnings::Throttle,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
 
 /// The default `max_ahead` of a request. Without it, one future timestamp would raise those of all following requests.
-pub(super) const MAX_AHEAD_MS: i64 = 1_000;
+const MAX_AHEAD_MS: i64 = 1_000;
 
 pub(super) struct RequestChecks<K, V> {
     pub(super) topic: Arc<str>,
@@ -24,14 +28,33 @@ pub(super) struct RequestChecks<K, V> {
     /// so request B can arrive after request A with a lower timestamp. Rolling features at B's time would then not
     /// count A, and both requests could pass a limit that they exceed together.
     pub(super) in_arrival_order: bool,
-    /// The limit for future timestamps. `None` if the source has its own limit or a custom event time.
-    pub(super) max_ahead_ms: Option<i64>,
-    /// Whether a request in another partition than that of its key is neither repartitioned nor rejected.
-    pub(super) warns_of_partition: bool,
+    /// Whether the source has its own limit for future timestamps.
+    pub(super) has_max_ahead: bool,
+    pub(super) retention_ms: i64,
+    /// Whether the source has `Consumed::repartition`.
+    pub(super) repartitions: bool,
     pub(super) key: SharedSerde<K>,
     pub(super) value: SharedSerde<V>,
     pub(super) max_bytes: usize,
     pub(super) reply_topics: Vec<Arc<str>>,
+}
+
+/// Counts a rejected request and logs a throttled warning.
+#[cold]
+pub(super) fn count_rejection(cx: &TaskContext, warning: &RefCell<Throttle>, reason: &str) {
+    cx.count_dropped_as(DropReason::Deserialization);
+    if let Some(count) = warning.borrow_mut().add(cx.wall_clock_ms().max(0)) {
+        let (task, offset) = (cx.task_id(), cx.offset());
+        tracing::warn!(task, offset, count, "requests got an error reply: {reason}");
+    }
+}
+
+/// Returns the timestamp for output about an invalid request. The broker could reject one that is not in the past.
+fn past_timestamp(cx: &TaskContext, raw: &RawRecord<'_>) -> i64 {
+    let now = cx.wall_clock_ms().max(0);
+    Some(raw.timestamp)
+        .filter(|time| (0..now).contains(time))
+        .unwrap_or(now)
 }
 
 /// A source factory that wraps its source in the checks.
@@ -47,8 +70,10 @@ impl<K: 'static, V: 'static> SourceFactory for CheckedSourceFactory<K, V> {
         Ok(Rc::new(WrappedSource(CheckedSource {
             outbox: Outbox::take(scope, topics)?,
             inner: self.0.instantiate(scope)?,
+            clock: DeadlineClock::open(scope, &self.1.topic),
             name: scope.name().clone(),
             checks: self.1.clone(),
+            has_arrival_times: scope.context().requests.plan.broker_time_topics.contains(&self.1.topic),
             warning: RefCell::default(),
             wrong_partition_warning: RefCell::default(),
         })))
@@ -75,8 +100,10 @@ impl<K: 'static, V: 'static> RequestChecks<K, V> {
 struct CheckedSource<K, V> {
     name: Arc<str>,
     checks: Arc<RequestChecks<K, V>>,
+    has_arrival_times: bool,
     inner: Rc<dyn SourcePort>,
     outbox: Outbox,
+    clock: DeadlineClock,
     warning: RefCell<Throttle>,
     wrong_partition_warning: RefCell<Throttle>,
 }
@@ -86,7 +113,12 @@ where
     K: 'static,
     V: 'static,
 {
-    fn check_record(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> Result<(), String> {
+    /// Returns why a request is invalid, whatever its time.
+    fn check(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, id: &[u8]) -> Result<(), String> {
+        let mut address = Address::from_headers(headers, id);
+        address.check_ids(id)?;
+        self.outbox.check(cx, &address)?;
+        deadline(headers)?;
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         let (mut bytes, limit) = (length(raw.key) + length(raw.value), self.checks.max_bytes);
         headers.for_each(|name, value| bytes += name.len() + length(value));
@@ -125,17 +157,78 @@ where
         }
     }
 
-    #[cold]
-    fn reject(&self, cx: &TaskContext, address: &Address, reason: &str, timestamp: i64) -> ProcessResult {
-        let now = cx.wall_clock_ms().max(0);
-        cx.count_dropped_as(DropReason::Deserialization);
-        if let Some(count) = self.warning.borrow_mut().add(now) {
-            let (task, offset) = (cx.task_id(), cx.offset());
-            tracing::warn!(task, offset, count, "requests got an error reply: {reason}");
+    /// Returns the highest time that a request may have by default.
+    fn latest_time(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> i64 {
+        let now = match (self.has_arrival_times, self.checks.in_arrival_order) {
+            _ if self.checks.has_max_ahead => i64::MAX,
+            (true, false) if raw.timestamp > 0 => raw.timestamp.max(cx.earliest_now_ms.get()),
+            (false, true) => cx.real_time_ms(),
+            _ => i64::MAX,
+        };
+        now.saturating_add(MAX_AHEAD_MS)
+    }
+
+    fn accept(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        timestamp: i64,
+        headers: &Headers,
+        is_in_history: bool,
+    ) -> ProcessResult {
+        headers.remove(ARRIVAL);
+        let digest = cx
+            .exact_rules
+            .is_exact
+            .then(|| digest(raw.value, self.checks.value.is_json()));
+        let time = if raw.timestamp < 0 { timestamp } else { raw.timestamp };
+        let is_overdue = matches!(deadline(headers), Ok(Some(deadline)) if self.clock.has_passed(cx, deadline, time));
+        if digest.is_some() || is_in_history || is_overdue {
+            Arrival {
+                time,
+                is_in_history,
+                is_overdue,
+                digest,
+            }
+            .add_to(headers);
         }
-        // Use the request's timestamp only if it is in the past, because the broker could reject any other value.
-        let timestamp = Some(timestamp).filter(|time| (0..now).contains(time)).unwrap_or(now);
-        self.outbox.send(cx, address, &Reply::error(reason), timestamp)
+        if is_in_history || !self.checks.repartitions {
+            return self.inner.process(cx, raw, timestamp, headers);
+        }
+        // With `Consumed::repartition`, the only child is a sink, and a handler may skip its failure.
+        let has_dropped = cx.drops_records(|| self.inner.process(cx, raw, timestamp, headers))?;
+        match has_dropped {
+            true => self.send_error(
+                cx,
+                raw,
+                headers,
+                "the request cannot be repartitioned; see the application's log",
+            ),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn send_error(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, reason: &str) -> ProcessResult {
+        let id = request_id(headers).unwrap_or_default();
+        let mut address = Address::from_headers(headers, &id);
+        let reply = Reply::error(address.check_ids(&id).err().as_deref().unwrap_or(reason));
+        let send = || {
+            self.outbox
+                .send(cx, &address, &reply, &trace_of(headers), past_timestamp(cx, raw))
+        };
+        cx.effects.without_tracking(send).map(drop)
+    }
+
+    #[cold]
+    fn reject(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, reason: &str) -> ProcessResult {
+        count_rejection(cx, &self.warning, reason);
+        self.send_error(cx, raw, headers, reason)?;
+        if self.inner.can_read(cx, raw) {
+            return Ok(());
+        }
+        let error = ProcessError::new(ProcessErrorKind::Deserialization, &self.name, reason);
+        cx.write_dead_letter(&error, past_timestamp(cx, raw), headers)
     }
 }
 
@@ -150,14 +243,14 @@ impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
             raw.headers.read_into(&headers);
             request_id(&headers).is_some()
         };
-        let is_in_future =
-            |time: i64| (self.checks.max_ahead_ms).is_some_and(|ms| time.saturating_sub(ms) > cx.real_time_ms());
+        let latest = self.latest_time(cx, raw);
         let is_out_of_order = |time: i64| self.checks.in_arrival_order && (0..partition_time).contains(&time);
         match self.inner.extract_timestamp(cx, raw, partition_time) {
             // A timestamp of -1 makes `intercept` send an error reply.
             Err(_) if is_request() => Ok(-1),
-            Ok(time) if is_in_future(time) && is_request() => Ok(-1),
-            Ok(time) if is_out_of_order(time) && is_request() => Ok(partition_time),
+            Ok(time) if time > latest && is_request() => Ok(-1),
+            // A record without request headers can have moved the partition time beyond the limit.
+            Ok(time) if is_out_of_order(time) && is_request() => Ok(partition_time.min(latest)),
             extracted => extracted,
         }
     }
@@ -169,31 +262,42 @@ impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
         error: Box<ProcessError>,
         headers: &Headers,
     ) -> ProcessResult {
-        let Some(id) = request_id(headers) else {
-            return self.inner.refuse(cx, raw, error, headers);
-        };
-        let mut address = Address::from_headers(headers, &id);
-        let reason = address.check_ids(&id).err().unwrap_or(error.message);
-        self.reject(cx, &address, &reason, raw.timestamp)
+        match request_id(headers) {
+            Some(_) => self.reject(cx, raw, headers, &error.message),
+            None => self.inner.refuse(cx, raw, error, headers),
+        }
+    }
+
+    fn skip(&self, cx: &TaskContext, raw: &RawRecord<'_>, skipped: Skipped, headers: &Headers) -> ProcessResult {
+        let Some(id) = request_id(headers) else { return Ok(()) };
+        if skipped.is_late {
+            let reason = "the time of the request is before the cut-over of the warm start; check the caller's clock";
+            return self.send_error(cx, raw, headers, reason);
+        }
+        let may_be_retried = skipped.cut_over - skipped.timestamp < self.checks.retention_ms;
+        match may_be_retried && self.check(cx, raw, headers, &id).is_ok() {
+            true => self.accept(cx, raw, skipped.timestamp, headers, true),
+            false => Ok(()),
+        }
     }
 
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        if let Some(id) = request_id(headers) {
-            let mut address = Address::from_headers(headers, &id);
-            let checked = (address.check_ids(&id))
-                .and_then(|()| self.outbox.check(cx, &address))
-                .and_then(|()| self.check_record(cx, raw, headers));
-            if let Err(reason) = checked {
-                return self.reject(cx, &address, &reason, raw.timestamp);
-            }
-            if timestamp < 0 && self.inner.can_read(cx, raw) {
-                let reason = "the request has no valid event time, or one beyond max_ahead; check the caller's clock";
-                return self.reject(cx, &address, reason, raw.timestamp);
-            }
-            if let Some(key) = raw.key.filter(|_| self.checks.warns_of_partition) {
-                self.check_partition(cx, key);
-            }
+        let Some(id) = request_id(headers) else {
+            return self.inner.process(cx, raw, timestamp, headers);
+        };
+        if let Err(reason) = self.check(cx, raw, headers, &id) {
+            return self.reject(cx, raw, headers, &reason);
         }
-        self.inner.process(cx, raw, timestamp, headers)
+        if timestamp < 0 && self.inner.can_read(cx, raw) {
+            let reason = "the request has no valid event time, or one beyond max_ahead; check the caller's clock";
+            return self.reject(cx, raw, headers, reason);
+        }
+        if let Some(key) = raw
+            .key
+            .filter(|_| !self.checks.repartitions && !cx.exact_rules.is_exact)
+        {
+            self.check_partition(cx, key);
+        }
+        self.accept(cx, raw, timestamp, headers, false)
     }
 }

@@ -72,6 +72,7 @@ impl Ingress {
         let stream = if self.retries {
             // Keep the records' own timestamps, because the model uses those. The retention is so long that no jump of
             // the clock expires a request ID.
+            builder.accept(millstream::dsl::topology::Risk::CallerClock);
             let topic = topic.timestamps(TimestampExtractor::<i64, i64>::custom(|record| record.timestamp));
             let requests = builder.requests(topic, Replies::to(REPLIES).retention(days(3_650)));
             requests.reply();

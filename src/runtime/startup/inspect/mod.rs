@@ -8,7 +8,7 @@ mod placement;
 pub(super) mod protocol;
 pub(super) mod sources;
 mod survey;
-mod versioned_topics;
+mod topic_settings;
 
 use std::{collections::HashSet, time::Duration};
 
@@ -121,7 +121,7 @@ impl<'a> Inspector<'a> {
                     .insert(topic.clone(), policy == [Some("compact".to_owned())]);
             }
             Unknown::UnsuitableSettings => {
-                facts.unsuitable_settings = Some(versioned_topics::unsuitable_settings(session.admin, &topology)?)
+                facts.unsuitable_settings = Some(topic_settings::unsuitable_settings(session.admin, &topology)?)
             }
             Unknown::Count(what) => {
                 let count = count(session, self.topology, what).await?;

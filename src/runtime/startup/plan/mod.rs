@@ -99,6 +99,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         plan.add_hazard(ErrorKind::Configuration, message);
     }
     declare_existing(&mut plan.description, |topic| partitioning::count_to_keep(cx, topic));
+    partitioning::declare_reply_topics(cx, &mut plan);
     partitioning::check_keyed_inputs(cx, &mut plan)?;
     let group_changes = group::compare(cx, &mut plan);
     // While the previous version runs, it may still process the data that a change would put at risk.

@@ -26,6 +26,48 @@ pub(super) fn count_to_keep(cx: Context<'_>, topic: &str) -> Option<i32> {
     counts.get(topic).or_else(of_state).copied()
 }
 
+/// Gives each reply store the partition count of its request IDs, or the count that it has, whatever the counts of the
+/// operators in between.
+pub(super) fn declare_reply_topics(cx: Context<'_>, plan: &mut Plan) {
+    let (id, parts) = (&cx.config.application_id, cx.topology.subtopologies());
+    for (_, retries) in cx.topology.reply_stores() {
+        let Some(store) = parts.iter().find(|part| part.sources.contains(retries)) else {
+            continue;
+        };
+        let counts = counts(cx, plan);
+        let writer_tasks = |topic: &TopicRef| {
+            let inputs = parts
+                .iter()
+                .filter(|part| part.sinks.contains(topic))
+                .flat_map(|part| &part.sources);
+            inputs
+                .filter_map(|input| counts.get(&input.full_name(id)))
+                .max()
+                .copied()
+        };
+        let names = Vec::from_iter(store.sources.iter().map(|topic| topic.full_name(id)));
+        let changelogs = store
+            .stores
+            .iter()
+            .filter_map(|store| Some(store.changelog.as_ref()?.full_name(id)));
+        let existing = changelogs
+            .chain(names.clone())
+            .find_map(|topic| cx.facts.counts.get(&topic).copied());
+        if let Some(wanted) = existing.or(writer_tasks(retries))
+            && store.sources.iter().filter_map(writer_tasks).max() != Some(wanted)
+        {
+            let topics = plan
+                .description
+                .subtopologies
+                .iter_mut()
+                .flat_map(|s| &mut s.repartition_source_topics);
+            topics
+                .filter(|topic| names.contains(&topic.name))
+                .for_each(|topic| topic.partitions = wanted);
+        }
+    }
+}
+
 /// Returns the partition counts that the topics have, or will be created with.
 pub(super) fn counts(cx: Context<'_>, plan: &Plan) -> BTreeMap<String, i32> {
     let topics = plan

@@ -1,4 +1,4 @@
-//! Checks that the topics of versioned global tables keep every version, with the broker's time.
+//! Checks that requests and the versions of global tables have the broker's time, and that no version is deleted.
 
 use crate::{
     cluster::{self, Admin, Isolation},
@@ -30,7 +30,7 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
             .iter()
             .map(|(topic, _)| topic.to_string()),
     );
-    let mut found = Vec::new();
+    let mut found = without_arrival_times(admin, topology)?;
     if topics.is_empty() {
         return Ok(found);
     }
@@ -65,4 +65,33 @@ fn deleted_versions(admin: &mut dyn Admin, topics: &[String]) -> cluster::Result
             at.topic, at.partition
         )
     }))
+}
+
+fn without_arrival_times(admin: &mut dyn Admin, topology: &Topology) -> cluster::Result<Vec<String>> {
+    let topics = Vec::from_iter(topology.broker_time_topics().iter().map(|topic| topic.to_string()));
+    if topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    // A missing topic has its own error.
+    let topics = Vec::from_iter(
+        admin
+            .partition_counts(&topics, REQUEST_TIMEOUT)?
+            .into_iter()
+            .map(|(topic, _)| topic),
+    );
+    let types = admin.topic_setting(&topics, "message.timestamp.type", REQUEST_TIMEOUT)?;
+    let unsuitable = topics
+        .iter()
+        .zip(types)
+        .filter(|(_, kind)| kind.as_deref() != Some("LogAppendTime"));
+    let describe = |(topic, kind): (&String, Option<String>)| {
+        let acl = kind.map_or(", and grant DESCRIBE_CONFIGS on it", |_| "");
+        format!(
+            "{topic}: a topic of requests needs the broker's timestamps, or one caller's clock affects the others; create it \
+             with `create_request_topics`, or run `kafka-configs.sh --bootstrap-server HOST:PORT --alter --topic {topic} \
+             --add-config message.timestamp.type=LogAppendTime`{acl}; to run it as it is, add \
+             `builder.accept(Risk::CallerClock);`"
+        )
+    };
+    Ok(unsuitable.map(describe).collect())
 }

@@ -1,0 +1,74 @@
+//! The *token* of a request, which is its value in the store of request IDs and its key in the reply store.
+//!
+//! The murmur2 hash of a token is the partition of its request ID. A reply therefore has the same partition whether or
+//! not it reaches its store through a repartition topic, even if an instance of an earlier release writes that topic.
+//!
+//! ```text
+//! ID, zeros up to a multiple of 4 | digest(8) | flags(4) | offset(8) | time(8) | salt(4)
+//! ID | partition(8) | offset(8) | time(8)                                                  (unsalted, up to 6b86b4da)
+//! ```
+use crate::{
+    engine::{murmur2, partition_of_hash, salt_for_hash},
+    serde::framing::Reader,
+};
+
+/// The flags are never zero, unlike the first four bytes of the partition in their place.
+const SALTED: u32 = 1;
+const HAS_DIGEST: u32 = 2;
+const HAS_ARRIVAL: u32 = 4;
+
+/// What a token says about the first attempt.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FirstAttempt {
+    /// The digest of the value. Without it, a retry may have any value.
+    pub(super) digest: Option<u64>,
+    /// The time at which the broker received it.
+    pub(super) arrival: Option<i64>,
+}
+
+impl FirstAttempt {
+    pub(super) fn of(token: &[u8]) -> Self {
+        let read = || {
+            let mut tail = Reader(token.last_chunk::<32>()?);
+            let (digest, flags) = (tail.long().ok()?, u32::from_be_bytes(tail.array().ok()?));
+            let (_offset, time) = (tail.long(), tail.long().ok()?);
+            Some(Self {
+                digest: (flags & HAS_DIGEST != 0).then_some(digest.cast_unsigned()),
+                arrival: (flags & HAS_ARRIVAL != 0).then_some(time),
+            })
+        };
+        read().unwrap_or_default()
+    }
+
+    pub(super) fn token(self, id: &[u8], partition: i32, offset: i64, timestamp: i64) -> Vec<u8> {
+        let flags = SALTED | self.digest.map_or(0, |_| HAS_DIGEST) | self.arrival.map_or(0, |_| HAS_ARRIVAL);
+        let mut token = Vec::with_capacity(id.len() + 36);
+        token.extend_from_slice(id);
+        token.resize(id.len().next_multiple_of(4), 0);
+        token.extend(self.digest.unwrap_or(0).to_be_bytes());
+        token.extend(flags.to_be_bytes());
+        token.extend(offset.to_be_bytes());
+        token.extend(self.arrival.unwrap_or(timestamp).to_be_bytes());
+        salt_for_hash(&mut token, partition.cast_unsigned());
+        token
+    }
+}
+
+/// Returns the token under which a request is kept after its ID has been copied to another partition.
+pub fn token_for_partition(token: &[u8], partition: i32) -> Vec<u8> {
+    // The whole token takes the place of the ID, because equal offsets of different partitions may meet.
+    FirstAttempt::of(token).token(token, partition, 0, 0)
+}
+
+/// Returns the partition of the request, if the token is unsalted.
+pub(super) fn unsalted_origin(token: &[u8]) -> Option<i32> {
+    Reader(token.last_chunk::<24>()?).long().ok()?.try_into().ok()
+}
+
+/// Returns the partitions that may have the reply, if the hash of the token does not determine that. It depends on
+/// whether the version that wrote an unsalted token had a repartition topic before its reply store.
+pub(super) fn possible_partitions(token: &[u8], count: i32) -> Option<Vec<i32>> {
+    let origin = unsalted_origin(token)? % count.max(1);
+    let hashed = partition_of_hash(murmur2(token), count);
+    (origin != hashed).then(|| vec![origin, hashed])
+}
