@@ -49,6 +49,8 @@ struct SessionAggregate<K, V, A> {
     closed: ClosedWindows,
     late: Option<Children<K, V>>,
     buffers: RefCell<Buffers>,
+    /// Whether the operator is between `requests` and `reply`. Otherwise updates have no headers, as in Kafka Streams.
+    replies: bool,
 }
 
 #[derive(Default)]
@@ -84,6 +86,7 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
             emission,
             late,
             buffers: RefCell::default(),
+            replies: scope.context().requests.plan.path.contains(scope.name()),
         };
         Ok(port(scope.on_time(operator)))
     }))
@@ -194,7 +197,10 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
                 // bytes can be stale, so no flush may happen before `decoded.keep` below has the merged session.
                 if decoded.is_none() {
                     let old = self.output.send_old.then(|| self.read(row.value)).transpose()?;
-                    self.forward(cx, key, Window { start, end }, None, old.as_ref())?;
+                    let headers = self
+                        .replies
+                        .then(|| crate::engine::requests::with_ticket(record.headers, None));
+                    self.forward(cx, key, Window { start, end }, None, old.as_ref(), headers.as_ref())?;
                 }
             }
         }
@@ -210,7 +216,14 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
                 .next()
                 .filter(|_| is_single && self.output.send_old && cx.time.has_event_time_settings.get());
             let old = replaced.map(|row| self.read(row.value)).transpose()?;
-            return self.forward(cx, key, session, new.as_ref(), old.as_ref());
+            return self.forward(
+                cx,
+                key,
+                session,
+                new.as_ref(),
+                old.as_ref(),
+                self.replies.then_some(record.headers),
+            );
         };
         let row_key = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()];
         let stored = bytes.map_or(0, <[u8]>::len);
@@ -223,14 +236,22 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
     }
 
     /// Forwards an update immediately, unless it is cached or deferred until the session closes.
-    fn forward(&self, cx: &TaskContext, key: &[u8], window: Window, new: Option<&A>, old: Option<&A>) -> ProcessResult {
+    fn forward(
+        &self,
+        cx: &TaskContext,
+        key: &[u8],
+        window: Window,
+        new: Option<&A>,
+        old: Option<&A>,
+        headers: Option<&Headers>,
+    ) -> ProcessResult {
         if self.emission.strategy == EmitStrategy::OnWindowClose {
             return Ok(());
         }
         if self.store.is_cached() {
             return self.output.flush_cache_if_full(cx, &*self.store);
         }
-        self.send(cx, key, window, new, old, cx.no_headers())
+        self.send(cx, key, window, new, old, headers.unwrap_or(cx.no_headers()))
     }
     fn send(
         &self,

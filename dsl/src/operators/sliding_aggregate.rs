@@ -34,6 +34,8 @@ struct SlidingAggregate<K, V, A> {
     results: WindowResults<K, V, A>,
     /// The windows around a record, before it is applied.
     windows_around: RefCell<WindowList>,
+    /// Whether the operator is between `requests` and `reply`.
+    replies: bool,
 }
 
 pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
@@ -51,6 +53,7 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
             value: value.clone(),
             results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?,
             windows_around: RefCell::default(),
+            replies: scope.context().requests.plan.path.contains(scope.name()),
         };
         Ok(port(scope.on_time(operator)))
     }))
@@ -59,6 +62,8 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
 /// The record that is being applied to the windows of its key.
 struct CurrentInput<'a, K, V> {
     record: &'a Record<'a, K, V>,
+    /// The same record. If it is a request, only this one has the ticket, and updates the window that ends with it.
+    request: &'a Record<'a, K, V>,
     key: &'a [u8],
     /// Windows that end before this time have closed.
     close_time: i64,
@@ -122,8 +127,13 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.results.node, what);
             return Err(error);
         }
+        let headers = self
+            .replies
+            .then(|| crate::engine::requests::with_ticket(record.headers, None));
+        let without_ticket = headers.as_ref().map(|headers| record.with_own_headers(headers));
         let input = CurrentInput {
-            record,
+            record: without_ticket.as_ref().unwrap_or(record),
+            request: record,
             key,
             close_time,
         };
@@ -301,7 +311,9 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 .drop_late(cx, input.record.timestamp, window, input.close_time);
             return Ok(());
         }
-        self.results.update(cx, input.record, (input.key, window), base, buffer)
+        let is_reply = self.replies && window.end == input.record.timestamp.max(self.windows.difference_ms);
+        let record = if is_reply { input.request } else { input.record };
+        self.results.update(cx, record, (input.key, window), base, buffer)
     }
 }
 
