@@ -63,6 +63,16 @@ impl Effects {
         self.has_effects.set(true);
     }
 
+    /// Adds a header to the dead letters that `work` causes for the current source record.
+    pub(crate) fn marking_dead_letters<T>(&self, name: &str, value: &[u8], work: impl FnOnce() -> T) -> T {
+        let earlier = self.pending_dead_letters.borrow().len();
+        let result = work();
+        for letter in self.pending_dead_letters.borrow().iter().skip(earlier) {
+            letter.headers.add(name, Some(value));
+        }
+        result
+    }
+
     /// Runs `work` without attributing its effects to the current source record.
     pub(crate) fn without_tracking<T>(&self, work: impl FnOnce() -> T) -> T {
         let has_effects = self.has_effects.get();

@@ -16,6 +16,9 @@ use crate::{
 
 use super::{Processing, repartition::added_repartition};
 
+/// In a dead letter, names the store that has its ID. If the letter is sent again, it is no duplicate of itself.
+const PASSED_HEADER: &str = "millstream.deduplicated";
+
 type IdExtractor<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
 
 struct DeduplicationRule<K, V, I> {
@@ -61,8 +64,16 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
         let within_ms = i64::try_from(self.rule.within.as_millis()).unwrap_or(i64::MAX);
         let (from, to) = (time.saturating_sub(within_ms).max(0), time.saturating_add(within_ms));
         let original = forwarded_ids.fetch(&id, from, to, false)?.next().transpose()?;
+        let store = self.store.as_bytes();
+        let has_passed = || {
+            let mut found = false;
+            record
+                .headers()
+                .for_each(|name, value| found |= name == PASSED_HEADER && value == Some(store));
+            found
+        };
         match original {
-            Some((_, original)) if key.is_empty() || key != original => return Ok(()),
+            Some((_, original)) if (key.is_empty() || key != original) && !has_passed() => return Ok(()),
             Some(_) => {}
             None => {
                 // The store itself counts a record that it rejects.
@@ -71,7 +82,11 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
                 }
             }
         }
-        Ok(ctx.forward(record)?)
+        Ok(ctx
+            .0
+            .cx
+            .effects
+            .marking_dead_letters(PASSED_HEADER, store, || ctx.forward(record))?)
     }
 }
 

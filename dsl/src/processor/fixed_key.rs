@@ -187,7 +187,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
 }
 
 /// The context of a fixed-key processor. See [`ProcessorContext`] for an example.
-pub struct FixedKeyContext<'c, 'a, K, V>(pub(super) &'c ProcessorContext<'a, K, V>);
+pub struct FixedKeyContext<'c, 'a, K, V>(pub(crate) &'c ProcessorContext<'a, K, V>);
 impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Forwards a record to every child, synchronously and depth first.
     ///
