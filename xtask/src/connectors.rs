@@ -11,8 +11,18 @@ const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redi
 
 /// Installs the tools and the packaged servers. Maven fetches the other servers.
 fn ensure_prerequisites() -> Result {
-    use Need::{Compiler, Java, JavaCompiler, Maven, Postgres, Protoc, RabbitMq, Redis};
-    prerequisites::ensure(&[Compiler, Protoc, Java, JavaCompiler, Maven, Postgres, RabbitMq, Redis])
+    use Need::{Compiler, Java, JavaCompiler, Maven, PgBouncer, Postgres, Protoc, RabbitMq, Redis};
+    prerequisites::ensure(&[
+        Compiler,
+        Protoc,
+        Java,
+        JavaCompiler,
+        Maven,
+        PgBouncer,
+        Postgres,
+        RabbitMq,
+        Redis,
+    ])
 }
 
 /// Returns a cargo command for only the connectors package. On the whole workspace, the adapters would change the

@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod bad_input;
+mod connections;
 #[macro_use]
 #[path = "../harness/mod.rs"]
 mod harness;
+mod migrations;
 mod rows;
 mod security;
 #[path = "../support/mod.rs"]
@@ -23,6 +25,23 @@ fn start(schema: &str) -> (PostgresServer, String) {
     server.sql(schema).unwrap();
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port());
     (server, url)
+}
+
+/// Returns another user's session, which has run `statements` and keeps their locks until it commits.
+async fn begin(url: &str, statements: &str) -> tokio_postgres::Client {
+    let (client, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client.batch_execute(&format!("BEGIN; {statements}")).await.unwrap();
+    client
+}
+
+/// Waits until this many sessions wait for a lock.
+async fn until_blocked(server: &PostgresServer, count: usize) {
+    let sql = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    support::until(&format!("{count} sessions are blocked"), || {
+        server.sql(sql).unwrap() == count.to_string()
+    })
+    .await;
 }
 
 /// An upsert hides a repeated record, so a trigger adds a row to `repeats` for it.

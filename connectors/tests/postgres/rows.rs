@@ -194,3 +194,27 @@ async fn a_rejection_names_the_column_and_writes_nothing() {
         "42703",
     );
 }
+
+#[tokio::test]
+async fn a_required_column_without_a_field_keeps_its_value() {
+    let (server, url) = start("CREATE DOMAIN code AS text NOT NULL; CREATE TABLE t ()");
+    let [seven, eight] = [Some(r#"{"score": 7}"#), Some(r#"{"score": 8}"#)];
+    for country in ["text NOT NULL", "code", "text DEFAULT '' CHECK (country <> '')"] {
+        let table = format!("DROP TABLE t; CREATE TABLE t (id text PRIMARY KEY, country {country}, score int)");
+        server
+            .sql(&format!("{table}; INSERT INTO t VALUES ('a', 'NL', 0)"))
+            .unwrap();
+        let mut output = Output::open(&Postgres::table(&url, "t")).await;
+        output.write(&[("a", seven)]).await.unwrap();
+        output.write(&[("a", Some("{}"))]).await.unwrap();
+        for new_row in [[("a", eight), ("b", eight)], [("a", None), ("a", eight)]] {
+            assert_fails(output.write(&new_row).await, Rejected, "SQLSTATE 23");
+        }
+        assert_eq!(server.sql("TABLE t").unwrap(), "a|NL|7");
+        output
+            .write(&[("a", eight), ("b", Some(r#"{"country": "BE"}"#))])
+            .await
+            .unwrap();
+        assert_eq!(server.sql("TABLE t ORDER BY id").unwrap(), "a|NL|8\nb|BE|");
+    }
+}

@@ -13,6 +13,8 @@ mod activemq;
 mod application;
 #[cfg(feature = "pulsar")]
 mod pulsar;
+#[cfg(feature = "pulsar")]
+mod pulsar_topics;
 #[cfg(feature = "sqs")]
 mod sqs;
 #[cfg(feature = "sqs")]

@@ -7,6 +7,7 @@ mod features;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod security;
+mod server_states;
 mod sinks;
 mod source;
 #[path = "../support/mod.rs"]

@@ -5,7 +5,7 @@ use millstream_connectors::Redis;
 use millstream_test_broker::{RedisServer, free_ports};
 
 use super::start;
-use crate::support::{Certificates, Output, SECRET, assert_fails, rerun_in_child};
+use crate::support::{Certificates, Output, SECRET, assert_fails, limit, rerun_in_child};
 
 async fn check(url: &str) -> Result<(), millstream::connect::ConnectError> {
     let sink = Redis::keys(url, "k:");
@@ -102,4 +102,33 @@ async fn tls_verifies_both_sides() {
     );
     // The client has no certificate. The server's TCP reset can arrive before its TLS alert, so the error kind varies.
     assert!(check(&url("127.0.0.1", &format!("ca_file={ca}"))).await.is_err());
+}
+
+#[tokio::test]
+async fn the_documented_permissions_suffice_and_a_missing_one_is_named() {
+    let (server, url) = start();
+    let url = url.replace("//", "//app:s3cret@");
+    let allow = |rules: &str| drop(server.cli(&format!("ACL SETUSER app on >s3cret {rules}")).unwrap());
+    allow("+eval +@transaction +@write ~k:* ~s ~millstream:offsets:app-*");
+    assert_fails(check(&url).await, Fatal, "run the 'get' command");
+    allow("+get +type");
+    let stream = Redis::stream(&url, "s");
+    for sink in [
+        &Redis::keys(&url, "k:") as &dyn Sink,
+        &Redis::hashes(&url, "k:"),
+        &stream,
+    ] {
+        Output::open(sink)
+            .await
+            .write(&[("a", Some(r#"{"n":1}"#)), ("b", None)])
+            .await
+            .unwrap();
+    }
+    allow("-@all +@transaction +type +xinfo +xrange +xread");
+    let mut reader = Source::open(&stream, &stream.splits().await.unwrap()[0], None)
+        .await
+        .unwrap();
+    for count in [2, 0] {
+        assert_eq!(reader.read(limit(9)).await.unwrap().messages.len(), count);
+    }
 }

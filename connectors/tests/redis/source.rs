@@ -1,10 +1,11 @@
 //! How the source converts entries, and how it reports trimmed or deleted ones.
 
-use millstream::connect::{ConnectErrorKind::*, Message, Source};
+use millstream::connect::{ConnectErrorKind::*, Message, Source, SourceOptions};
 use millstream_connectors::{Redis, RedisStream};
 use millstream_test_broker::RedisServer;
 
 use super::start;
+use crate::support::application::{Application, TOPIC};
 use crate::support::{assert_fails, limit};
 
 /// Opens a new reader for each batch, so that everything depends on the stored position.
@@ -123,4 +124,19 @@ async fn wrong_settings_fail_at_start_up() {
     assert_fails(stream("text").splits().await, Fatal, "not a stream");
     assert_fails(stream("s").max_length(9).splits().await, Fatal, "`max_length`");
     assert_fails(stream("s").open("s", Some(b"other")).await, Fatal, "stored position");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_fields_can_be_the_key_but_are_not_stored_as_headers() {
+    let ((server, url), app) = (start(), Application::new());
+    server.cli("XADD s * card c pan 4111").unwrap();
+    let source = SourceOptions::new(Redis::stream(&url, "s").json()).key_header("card");
+    app.run(app.builder().source(TOPIC, source)).await;
+    app.run(app.builder().sink(TOPIC, Redis::stream(&url, "out"))).await;
+    let entry = server.cli("XRANGE out - +").unwrap();
+    let lines = Vec::from_iter(entry.lines());
+    assert_eq!(
+        lines[1..lines.len() - 1],
+        ["key", "c", "value", r#"{"card":"c","pan":"4111"}"#, "timestamp"]
+    );
 }

@@ -19,12 +19,16 @@ pub(crate) const MAX_BYTES: usize = 20_000;
 
 static LOG_LINES: AtomicUsize = AtomicUsize::new(0);
 static LEAKS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 struct SecretDetector;
 
 impl std::io::Write for SecretDetector {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         let (text, as_numbers) = (String::from_utf8_lossy(line), format!("{:?}", SECRET.as_bytes()));
+        if text.contains("WARN") {
+            WARNINGS.lock().unwrap().push(text.to_string());
+        }
         if text.contains(SECRET) || text.contains(as_numbers.trim_matches(['[', ']'])) {
             LEAKS.lock().unwrap().push(text.into_owned());
         }
@@ -44,6 +48,10 @@ pub(crate) struct Application {
 
 impl Application {
     pub(crate) fn new() -> Self {
+        Self::with_partitions(1)
+    }
+
+    pub(crate) fn with_partitions(partitions: i32) -> Self {
         let log = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE);
         let _ = log.with_writer(|| SecretDetector).try_init();
         let config = MemoryClusterConfig {
@@ -55,7 +63,7 @@ impl Application {
             ("max.message.bytes", &*MAX_BYTES.to_string()),
             ("retention.ms", "3600000"),
         ];
-        cluster.create_topic(TOPIC, 1, &limits).unwrap();
+        cluster.create_topic(TOPIC, partitions, &limits).unwrap();
         cluster.create_topics(&[DLQ], 1).unwrap();
         let dir = TempDir::new().unwrap();
         Self { cluster, dir }
@@ -112,6 +120,18 @@ impl Application {
         self.cluster.write(TOPIC, StringSerde, StringSerde, records).unwrap();
     }
 
+    /// Writes a record, and waits until the instance has published it.
+    pub(crate) async fn publish(&self, instance: &KafkaStreams, key: &str, value: &str) {
+        self.write(&[(key, value)]);
+        instance.until_caught_up(seconds(60)).await.unwrap();
+    }
+
+    /// Writes the record `{"n":N}` with the key N for each number.
+    pub(crate) fn write_numbers(&self, numbers: std::ops::Range<u64>) {
+        let records = numbers.map(|n| (n.to_string(), format!(r#"{{"n":{n}}}"#)));
+        self.cluster.write(TOPIC, StringSerde, StringSerde, records).unwrap();
+    }
+
     pub(crate) fn values(&self) -> Vec<String> {
         let records = self.cluster.read(TOPIC, StringSerde, StringSerde).unwrap();
         records.into_iter().map(|(_, value)| value).collect()
@@ -133,6 +153,15 @@ impl Application {
         assert!(found.len() == reasons.len() && reasons.iter().all(has), "{found:#?}");
         assert_no_secret(&found.concat());
     }
+}
+
+/// Returns whether any test of this process has logged a warning with all these texts.
+pub(crate) fn has_warned(texts: &[&str]) -> bool {
+    WARNINGS
+        .lock()
+        .unwrap()
+        .iter()
+        .any(|line| texts.iter().all(|text| line.contains(text)))
 }
 
 fn assert_error(error: &millstream::Error, text: &str) {

@@ -16,6 +16,14 @@ pub(crate) fn limit(messages: usize) -> Limit {
     Limit::new(messages, 1 << 20, Duration::from_millis(100))
 }
 
+pub(crate) async fn until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let start = std::time::Instant::now();
+    while !is_done() {
+        assert!(start.elapsed().as_secs() < 60, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// A sink writer that assigns consecutive offsets to its records.
 pub(crate) struct Output {
     pub(crate) writer: Box<dyn SinkWriter>,

@@ -18,6 +18,10 @@ public abstract class Client {
     /** Removes and returns all messages. */
     abstract List<Message> receive(String queue) throws Exception;
 
+    void administer(String queue, String command) throws Exception {
+        throw new IllegalArgumentException(command);
+    }
+
     public static void main(String[] args) throws Exception {
         var out = new PrintStream(new BufferedOutputStream(System.out));
         System.setOut(new PrintStream(OutputStream.nullOutputStream()));
@@ -30,6 +34,7 @@ public abstract class Client {
                     case "create" -> client.create(fields[1], Integer.parseInt(fields[2]));
                     case "send" -> client.send(fields[1], fields[2], read(in, Integer.parseInt(fields[3])));
                     case "receive" -> client.receive(fields[1]).forEach(message -> out.println(format(message)));
+                    case "administer" -> client.administer(fields[1], fields[2]);
                     default -> throw new IllegalArgumentException(line);
                 }
             }

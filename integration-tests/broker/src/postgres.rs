@@ -27,6 +27,7 @@ const SETTINGS: [&str; 7] = [
 /// A server with the user and database `postgres`, and no password. It stops when this value is dropped.
 pub struct PostgresServer {
     server: Option<Server>,
+    pooler: Option<Server>,
     port: u16,
     dir: TempDir,
 }
@@ -49,6 +50,7 @@ impl PostgresServer {
         output(program("initdb", dir.path())?.args(options))?;
         let mut server = Self {
             server: None,
+            pooler: None,
             port: free_ports(1)?[0],
             dir,
         };
@@ -70,6 +72,24 @@ impl PostgresServer {
             std::thread::sleep(Duration::from_millis(100));
         }
         self.sql("").map(drop)
+    }
+
+    /// Starts PgBouncer in transaction mode, and returns its port. It requires `password` from the user `postgres`.
+    pub fn start_pooler(&mut self, password: &str) -> Result<u16> {
+        let port = free_ports(1)?[0];
+        let settings = format!(
+            "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+             unix_socket_dir =\npool_mode = transaction\nauth_type = scram-sha-256\nauth_file = data/users.txt\n",
+            self.port
+        );
+        self.write_file("pgbouncer.ini", settings.as_bytes())?;
+        self.write_file("users.txt", format!("\"postgres\" \"{password}\"\n").as_bytes())?;
+        let child = program("/usr/sbin/pgbouncer", self.dir.path())?
+            .args(["--quiet", "data/pgbouncer.ini"])
+            .spawn();
+        let child = child.context(|| "starting PgBouncer".to_owned())?;
+        self.pooler = Some(Server::watch_until_ready("PgBouncer", child, port, START_LIMIT)?);
+        Ok(port)
     }
 
     /// Stops the server with `pg_ctl`, because SIGKILL alone would leak shared memory.

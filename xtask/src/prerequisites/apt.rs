@@ -7,12 +7,13 @@ use super::Need;
 use crate::run::{self, Result, succeeds};
 
 /// The services that Debian starts when their package is installed. The tests do not use them, but start their own.
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
     "redis-server.service",
     "rabbitmq-server.service",
     "epmd.socket",
     "epmd.service",
     "postgresql.service",
+    "pgbouncer.service",
     "krb5-kdc.service",
     "krb5-admin-server.service",
 ];

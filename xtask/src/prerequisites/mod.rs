@@ -38,6 +38,8 @@ pub(crate) enum Need {
     Kerberos,
     /// The PostgreSQL server and `psql`.
     Postgres,
+    /// The connection pooler for PostgreSQL.
+    PgBouncer,
     /// The RabbitMQ server.
     RabbitMq,
     /// The Redis server.
@@ -67,6 +69,7 @@ impl Need {
                 let versions = children(Path::new("/usr/lib/postgresql"));
                 versions.iter().any(|dir| dir.join("bin/initdb").exists()) || succeeds("initdb", &["--version"])
             }
+            Self::PgBouncer => Path::new("/usr/sbin/pgbouncer").exists(),
             Self::Redis => succeeds("redis-server", &["--version"]),
             Self::Protoc => succeeds("protoc", &["--version"]),
             Self::RabbitMq => Path::new("/usr/lib/rabbitmq/bin/rabbitmq-server").exists(),
@@ -92,6 +95,7 @@ impl Need {
             Self::Valgrind => "valgrind",
             Self::Browser => "Chromium",
             Self::Postgres => "PostgreSQL",
+            Self::PgBouncer => "PgBouncer",
             Self::Redis => "Redis",
             Self::Protoc => "protoc",
             Self::RabbitMq => "RabbitMQ",
@@ -113,6 +117,7 @@ impl Need {
             Self::Valgrind => "valgrind",
             Self::Browser => "chromium",
             Self::Postgres => "postgresql",
+            Self::PgBouncer => "pgbouncer",
             Self::Redis => "redis-server",
             Self::Protoc => "protobuf-compiler",
             Self::RabbitMq => "rabbitmq-server",
@@ -133,7 +138,7 @@ impl Need {
             Self::Postgres => "brew install postgresql@17 && brew link --force postgresql@17",
             Self::Redis => "brew install redis",
             Self::Protoc => "brew install protobuf",
-            Self::Valgrind | Self::Browser | Self::RabbitMq | Self::Kerberos => return None,
+            Self::Valgrind | Self::Browser | Self::PgBouncer | Self::RabbitMq | Self::Kerberos => return None,
         })
     }
 }

@@ -63,6 +63,11 @@ impl QueueClient {
         self.call(&request).map(drop)
     }
 
+    /// Runs a command that the `administer` method of the system's Java client class lists.
+    pub fn administer(&mut self, queue: &str, command: &str) -> Result<()> {
+        self.call(&format!("administer\t{queue}\t{command}\n")).map(drop)
+    }
+
     /// Consumes messages until none arrives for two seconds.
     pub fn receive(&mut self, queue: &str) -> Result<Vec<QueueMessage>> {
         let parse = |line: &String| {

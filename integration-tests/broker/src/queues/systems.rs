@@ -114,6 +114,7 @@ fn pulsar_settings(ports: &[u16]) -> String {
          tlsCertificateFilePath=server.pem tlsKeyFilePath=server.key tlsTrustCertsFilePath=server.pem
          managedLedgerDefaultEnsembleSize=1 managedLedgerDefaultWriteQuorum=1 managedLedgerDefaultAckQuorum=1
          journalSyncData=false diskUsageThreshold=0.99 diskUsageWarnThreshold=0.99 brokerDeduplicationEnabled=true
+         backlogQuotaCheckIntervalInSeconds=1
          authenticationEnabled=true authenticationProviders={AUTHENTICATION}Token,{AUTHENTICATION}Basic
          tokenSecretKey=data:;base64,bWlsbHN0cmVhbS10ZXN0LWtleS1mb3ItbG9vcGJhY2s=
          brokerClientAuthenticationPlugin=org.apache.pulsar.client.impl.auth.AuthenticationToken
