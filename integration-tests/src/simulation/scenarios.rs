@@ -27,17 +27,24 @@ pub struct Scenario {
 }
 
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
-pub(super) struct SeedRng(Lcg);
+pub(super) struct SeedRng {
+    numbers: Lcg,
+    /// Whether a test depends on what this seed draws, so that it must not get new choices.
+    pub(super) is_recorded: bool,
+}
 
 impl SeedRng {
     pub(super) fn new(seed: u64) -> Self {
-        let mut draw = Self(Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT));
+        let mut draw = Self {
+            numbers: Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT),
+            is_recorded: false,
+        };
         draw.next_below(2);
         draw
     }
 
     pub(super) fn next_below(&mut self, end: u64) -> u64 {
-        self.0.next_below(end)
+        self.numbers.next_below(end)
     }
 }
 

@@ -87,6 +87,31 @@ impl Algebra {
         key << 52 | if self == Self::Union { value } else { value % 3 }
     }
 
+    /// Returns the value that a record counts for in `top_values`, and its weight.
+    pub(super) fn weighted(self, value: i64) -> (i64, i64) {
+        (
+            if self == Self::Union {
+                value
+            } else {
+                value.rem_euclid(5)
+            },
+            1 + value.rem_euclid(3),
+        )
+    }
+
+    /// Like `weighted`, with an irrational factor. No two scores then tie, so rounding cannot decide their order.
+    pub(super) fn weighted_for_decay(self, value: i64) -> (i64, f64) {
+        let (item, weight) = self.weighted(value);
+        (item, weight as f64 * (std::f64::consts::PI + (item % 5) as f64))
+    }
+
+    /// Combines a list of `top_values` into one value.
+    pub(super) fn heaviest(self, list: impl Iterator<Item = (i64, f64)>) -> i64 {
+        list.fold(0, |all, (item, score)| {
+            self.tag_features(self.add(all, item), [None; 4], [Some(score), None, None])
+        })
+    }
+
     /// Combines the keys and scores of a top-N list into one value.
     pub(super) fn ranking(self, ranks: impl Iterator<Item = (Key, i64)>) -> i64 {
         ranks.fold(0, |all, (key, score)| self.add(self.add(all, key.id), score))

@@ -51,6 +51,21 @@ const MODES_BY_SEED: [Mode; 8] = [
     Mode::History,
 ];
 
+/// Tests depend on the topologies of this many seeds at the start of each mode, and of `RECORDED_SEEDS`.
+const RECORDED_PER_MODE: u64 = 350;
+const RECORDED_SEEDS: [u64; 10] = [
+    3_435_973_845_572,
+    3_435_974_757_033,
+    3_710_851_746_376,
+    3_985_729_650_708,
+    3_985_729_652_290,
+    3_985_729_653_275,
+    4_329_327_035_188,
+    4_329_327_036_164,
+    4_329_327_036_634,
+    4_329_327_036_928,
+];
+
 /// The simulator events that must occur in a large batch of seeds of any mode. Session expiry is not listed, because
 /// at-least-once has no fencing. In that mode, the session of a running instance must therefore never expire.
 pub(super) const REQUIRED_EVENTS: [&str; 2] = ["record restored", "all instances killed"];
@@ -179,6 +194,7 @@ impl Combination {
         };
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        draw.is_recorded = seed - mode.first_seed() < RECORDED_PER_MODE || RECORDED_SEEDS.contains(&seed);
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw, seed - mode.first_seed()),

@@ -116,6 +116,15 @@ pub(super) enum Calls {
     Stateful,
 }
 
+/// How the weights of `top_values` age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Weights {
+    Constant,
+    HalfLife(i64),
+    /// The operator's `ttl` is its horizon.
+    Horizon,
+}
+
 /// The ways to copy a table that rejections suggest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TableCopy {
@@ -159,6 +168,7 @@ pub(super) enum Op {
     /// A `group_by` on a table, followed by an aggregation.
     Regroup { groups: i64 },
     TopN { n: usize, groups: i64 },
+    TopValues { n: usize, weights: Weights, ttl: Option<i64> },
     /// A `suppress` with this time limit.
     TimeLimit(i64),
     /// A join with a global table whose only row changes at `GLOBAL_VERSIONS`.
@@ -189,6 +199,7 @@ impl Op {
     pub(super) fn ttl(self) -> Option<i64> {
         match self {
             Self::SourceTable { ttl } | Self::ToTable { ttl } | Self::Aggregate { ttl } | Self::TableMap { ttl } => ttl,
+            Self::TopValues { ttl, .. } => ttl,
             Self::Timers(timers) => timers.ttl,
             _ => None,
         }

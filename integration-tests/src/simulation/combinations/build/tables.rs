@@ -3,7 +3,7 @@
 use millstream::prelude::*;
 
 use super::super::functions::{Algebra, foreign_key};
-use super::super::plan::{JoinType, Op, OutputShape, TableCopy};
+use super::super::plan::{JoinType, Op, OutputShape, TableCopy, Weights};
 use super::{BuiltNode, NodeBuilder, Table, TableKey, ms, or_zero};
 
 struct Transformer(Algebra);
@@ -33,6 +33,7 @@ impl NodeBuilder<'_> {
             Op::TableMap { .. } => self
                 .table(0)?
                 .map_values_opt_with(move |_, v| Some(algebra.tag(*v, 1)), self.store()),
+            Op::TopValues { n, weights, ttl } => self.top_values(n, weights, ttl)?,
             Op::TableJoin(join) => self.join_tables(join)?,
             Op::ForeignKey { left } => self.join_foreign(left)?,
             _ => {
@@ -91,6 +92,24 @@ impl NodeBuilder<'_> {
                 }))
             }
             _ => return None,
+        })
+    }
+
+    fn top_values(&self, n: usize, weights: Weights, ttl: Option<i64>) -> Option<Table> {
+        let (grouped, algebra) = (self.grouped(0)?, self.algebra);
+        let expire = if weights == Weights::Horizon {
+            Top::horizon
+        } else {
+            Top::ttl
+        };
+        let top = ttl.map(ms).into_iter().fold(Top::named(self.name(), n), expire);
+        Some(match weights {
+            Weights::HalfLife(half_life) => grouped
+                .top_values(top.half_life(ms(half_life)), move |v| algebra.weighted_for_decay(*v))
+                .map_values(move |list| algebra.heaviest(list.iter().copied())),
+            _ => grouped
+                .top_values(top, move |v| algebra.weighted(*v))
+                .map_values(move |list| algebra.heaviest(list.iter().map(|(item, score)| (*item, *score as f64)))),
         })
     }
 

@@ -34,7 +34,10 @@ impl Deployment<'_> {
         match edit {
             Edit::Guarantee
             | Edit::Discard(_)
-            | Edit::Setting(_, Op::SourceTable { .. } | Op::Aggregate { .. } | Op::Async { .. }) => true,
+            | Edit::Setting(
+                _,
+                Op::SourceTable { .. } | Op::Aggregate { .. } | Op::TopValues { .. } | Op::Async { .. },
+            ) => true,
             // The remaining settings are grace periods, and the edit has the longer one.
             Edit::Setting(n, _) => (is_added && !self.is_ordered()) || self.ops().skip(n + 1).all(ignores_holds),
             Edit::Meaning(_, op) => matches!(op, Op::TopN { .. }),

@@ -61,7 +61,12 @@ pub(super) fn changes_partitions(plan: &Plan) -> bool {
 /// Returns whether the manual promises either a rejection or correct results.
 pub(super) fn can_change(plan: &Plan) -> bool {
     // See the limits in `docs/rolling-features.md` and `docs/collections.md`.
-    let keeps_old_keys = |node: &Node| matches!(node.op, Op::Rolling { .. } | Op::TopN { .. } | Op::Collections { .. });
+    let keeps_old_keys = |node: &Node| {
+        matches!(
+            node.op,
+            Op::Rolling { .. } | Op::TopN { .. } | Op::TopValues { .. } | Op::Collections { .. }
+        )
+    };
     let tolerates_other_partitions = stays_copartitioned(plan)
         && !may_only_warn(plan)
         && !plan.repartitions_output()

@@ -3,7 +3,7 @@
 //! `Node::hold` is how long upstream operators can delay a node's input. A longer grace period upstream increases it.
 
 use super::super::draw;
-use super::super::plan::{Contract, Defined, Emit, Join, Op, Plan, Window, Windows};
+use super::super::plan::{Contract, Defined, Emit, Join, Op, Plan, Weights, Window, Windows};
 use super::Edit;
 use crate::simulation::scenarios::{SeedRng, pick};
 
@@ -34,6 +34,8 @@ pub(super) fn draw_setting_edit(draw: &mut SeedRng, plan: &mut Plan) -> Option<E
             | Op::Rolling { grace, .. }
             | Op::Lookup { grace: Some(grace), .. } => *grace += extra_grace,
             Op::SourceTable { ttl: ttl @ None } | Op::Aggregate { ttl: ttl @ None } => *ttl = Some(LONG_TTL),
+            Op::TopValues { ttl: ttl @ None, .. } => *ttl = Some(LONG_TTL),
+            Op::TopValues { n, .. } => *n += 1,
             Op::Async { capacity, .. } => *capacity = 1,
             _ => return None,
         }
@@ -88,6 +90,15 @@ pub(super) fn draw_window_edit(draw: &mut SeedRng, plan: &Plan) -> Option<Edit> 
             Op::Window(window) => match &mut window.windows {
                 Windows::Hopping { size, .. } | Windows::Sliding(size) | Windows::Session(size) => *size *= 2,
             },
+            Op::TopValues {
+                weights: Weights::HalfLife(ms),
+                ..
+            }
+            | Op::TopValues {
+                weights: Weights::Horizon,
+                ttl: Some(ms),
+                ..
+            } => *ms *= 2,
             Op::Join(join) => join.after += 10,
             _ => return None,
         }

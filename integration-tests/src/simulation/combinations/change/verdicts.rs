@@ -23,6 +23,7 @@ impl Verdicts {
         let is_ordered = plan.ordered || change.edits.iter().any(|(edit, _)| matches!(edit, Edit::Ordering));
         let kinds = change.edits.iter().map(|(edit, _)| match edit {
             Edit::Setting(..) => "grace period, TTL or async capacity",
+            Edit::Meaning(_, Op::TopValues { .. }) => "ageing of top_values",
             Edit::Meaning(_, Op::TopN { .. }) => "n of top_n",
             Edit::Meaning(..) => "window or emit strategy",
             Edit::Branch(_) => "operator added or removed",

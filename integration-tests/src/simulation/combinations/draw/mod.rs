@@ -238,6 +238,7 @@ impl<'a> Generator<'a> {
     fn operator(&mut self, at: usize) -> Option<usize> {
         let choices: &[_] = match self.is_exact() && self.one_in(19) {
             true => &operators::REJECTED_OPERATORS,
+            false if self.draw.is_recorded => &OPERATORS[..operators::RECORDED_OPERATORS],
             false => &OPERATORS,
         };
         let ((name, add), nodes) = (self.pick(choices), self.plan.nodes.len());

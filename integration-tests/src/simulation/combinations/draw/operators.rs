@@ -2,7 +2,7 @@
 //! multiples of 10 ms, so that some records arrive exactly when a timer fires or a window closes.
 
 use super::super::functions::{Algebra, Timers};
-use super::super::plan::{Calls, Contract, Defined, Emit, Join, JoinType, Op, Window, Windows};
+use super::super::plan::{Calls, Contract, Defined, Emit, Join, JoinType, Op, Weights, Window, Windows};
 use super::Generator;
 
 /// Appends an operator, and any conversions that it needs, to a node. Returns the index of the last new node.
@@ -23,7 +23,7 @@ const SLIDING: &[Windows] = &[Windows::Sliding(10), Windows::Sliding(40)];
 const SESSION: &[Windows] = &[Windows::Session(10), Windows::Session(30), Windows::Session(60)];
 
 #[rustfmt::skip]
-pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
+pub(in super::super) const OPERATORS: [(&str, Add); 38] = [
     ("filter", |g, at| g.stateless(Op::Filter { modulus: 3 }, at)),
     ("flat_map", |g, at| g.stateless(Op::FlatMap, at)),
     ("re-key", |g, at| g.rekey(at)),
@@ -60,7 +60,12 @@ pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
     ("table aggregation", |g, at| g.regroup(at)),
     ("top_n", |g, at| g.top_n(at)),
     ("foreign-key join", |g, at| { let left = g.one_in(2); g.add_on_tables(Op::ForeignKey { left }, at) }),
+    ("top_values", |g, at| g.top_values(false, at)),
+    ("top_values with expiry", |g, at| g.top_values(true, at)),
 ];
+
+/// Recorded seeds choose only among this many operators, so add new ones at the end.
+pub(super) const RECORDED_OPERATORS: usize = 36;
 
 /// The operators that only plans for `StreamsBuilder::exact` have.
 #[rustfmt::skip]
@@ -215,6 +220,21 @@ impl Generator<'_> {
         }
         // Depending on the intermediate updates, an empty group has no row or a row with the sum zero. Drop that row.
         self.add(Op::TableFilter { modulus: i64::MAX }, &[sums])
+    }
+
+    fn top_values(&mut self, expires: bool, at: usize) -> Option<usize> {
+        // A list that is cut off would lose input IDs.
+        let n = if self.plan.contract == Contract::NoLoss {
+            1_000
+        } else {
+            self.pick(&[1, 2, 3])
+        };
+        let (half_life, ttl) = (Weights::HalfLife(self.duration()), expires.then(|| self.duration()));
+        let weights = match expires && self.one_in(2) {
+            true => Weights::Horizon,
+            false => self.pick(&[Weights::Constant, half_life]),
+        };
+        self.add_keyed(Op::TopValues { n, weights, ttl }, at)
     }
 
     fn top_n(&mut self, at: usize) -> Option<usize> {

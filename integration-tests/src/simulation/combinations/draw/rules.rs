@@ -40,6 +40,7 @@ pub(in super::super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<No
         Op::SourceTable { .. } | Op::ToTable { .. } | Op::Versioned | Op::Aggregate { .. } | Op::TableMap { .. } => {
             OutputShape::Table
         }
+        Op::TopValues { .. } => OutputShape::Table,
         _ if converges(op) => OutputShape::Table,
         _ => OutputShape::Stream,
     };
@@ -161,7 +162,7 @@ fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
         }) => plan.ordered && inputs.iter().all(|n| is_stateless(plan, *n)),
         // A cache or `suppress` may forward only the tombstone of an expired row, and never the row. Without ordering,
         // another input can advance the time so far that a row expires on arrival.
-        Op::Aggregate { ttl: Some(_) } => plan.ordered && !plan.caches,
+        Op::Aggregate { ttl: Some(_) } | Op::TopValues { ttl: Some(_), .. } => plan.ordered && !plan.caches,
         Op::TimeLimit(_) => plan.nodes.iter().all(|node| node.op.ttl().is_none()),
         Op::TableJoin(join) => join != JoinType::Inner,
         // These operators replace values instead of accumulating them, so they drop IDs.

@@ -10,6 +10,7 @@ mod joins;
 mod lanes;
 mod streams;
 mod tables;
+mod top_values;
 mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -213,6 +214,7 @@ impl Model<'_> {
         self.states[n].due.remove(&due);
         let interrupted = std::mem::replace(&mut self.lane, self.lanes[n]);
         match (work, self.plan.nodes[n].op) {
+            (_, Op::TopValues { n: length, weights, .. }) => self.expire_weights(n, (length, weights), due, record),
             (WorkKind::Expire, _) => self.expire(n, due),
             (_, Op::Timers(timers)) => self.fire_timer(n, timers, due),
             (_, Op::Lookup { left, .. }) => self.look_up(n, left, record),
@@ -349,6 +351,7 @@ impl Model<'_> {
             Op::Aggregate { .. } => self.aggregate(n, record),
             Op::TableFilter { modulus } => self.filter_table(n, modulus, record),
             Op::Regroup { groups } => self.regroup(n, groups, record),
+            Op::TopValues { n: length, weights, .. } => self.add_weight(n, (length, weights), record),
             Op::TopN { groups, .. } => self.rank(n, groups, record),
             Op::TimeLimit(limit) => self.suppress(n, limit, record),
         }
