@@ -64,6 +64,7 @@ mod stream_time;
 mod support;
 mod time_warnings;
 mod timers;
+mod top_values;
 mod versions;
 mod warm_start;
 mod web_ui;
