@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     cluster::{self, Cluster, memory::MemoryCluster},
-    connect::{ConnectError, SourceOptions},
+    connect::{ConnectError, SinkOptions, SourceOptions},
     dsl::{engine::calls::Spawn, topology::HistoryPlan},
     runtime::connect::DeclaredConnectors,
 };
@@ -123,10 +123,16 @@ impl External {
             let options = SourceOptions::new(link(topic)).allow_null_keys();
             (topic.to_string(), options.dead_letter_topic(DEAD_LETTERS))
         };
+        let sink = |(topic, target): (&String, &target::Target)| {
+            (
+                topic.clone(),
+                SinkOptions::new(link(topic)).max_connections(target.max_connections),
+            )
+        };
         let systems = self.lock();
         DeclaredConnectors {
             sources: systems.sources.keys().map(source).collect(),
-            sinks: (systems.targets.keys().map(|topic| (topic.clone(), link(topic).into()))).collect(),
+            sinks: systems.targets.iter().map(sink).collect(),
         }
     }
 }

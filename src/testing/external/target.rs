@@ -12,6 +12,8 @@ use crate::{
 pub(super) struct Target {
     pub(super) stores_offsets: bool,
     rejects_some: bool,
+    pub(super) max_connections: usize,
+    can_reopen: bool,
     /// The records of each partition, in the order in which they were written.
     pub(super) written: BTreeMap<i32, Vec<SinkRecord>>,
 }
@@ -21,6 +23,8 @@ impl Target {
         Self {
             stores_offsets: random.chance(500),
             rejects_some: random.chance(400),
+            max_connections: 1 + random.next_below(4),
+            can_reopen: random.chance(700),
             written: BTreeMap::new(),
         }
     }
@@ -46,16 +50,14 @@ impl Sink for Link {
     }
 
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
-        let partition = partition.partition;
-        let stored = self.request(|systems| {
-            let target = systems.targets.get(&*self.topic).ok_or_else(unknown_topic)?;
-            Ok(target.next_offset(partition))
-        });
-        Ok(Box::new(Writer {
+        let mut writer = Writer {
             link: self.clone(),
-            partition,
-            next: stored.await?,
-        }))
+            partition: 0,
+            next: None,
+            accepted: Vec::new(),
+        };
+        writer.reopen(partition).await?;
+        Ok(Box::new(writer))
     }
 }
 
@@ -63,10 +65,17 @@ struct Writer {
     link: Link,
     partition: i32,
     next: Option<i64>,
+    accepted: Vec<i64>,
 }
 
 impl Writer {
-    fn apply(&self, systems: &mut Systems, records: &[SinkRecord]) -> Result<Option<i64>, ConnectError> {
+    /// Returns how many of the records the target has taken, and the offset that it reports.
+    fn apply(&self, systems: &mut Systems, records: &[SinkRecord]) -> Result<(usize, Option<i64>), ConnectError> {
+        let room = match systems.fault(60, "full target") {
+            true => systems.random.next_below(records.len()),
+            false => records.len(),
+        };
+        let is_lost = self.next.is_some() && systems.fault(20, "write lost by a target");
         let target = systems.targets.get_mut(&*self.link.topic).ok_or_else(unknown_topic)?;
         if records.iter().any(|record| target.rejects(record.offset)) {
             systems.count_event("batch rejected by a target");
@@ -76,12 +85,15 @@ impl Writer {
             systems.count_event("sink fenced by a stored offset");
             return Err(ConnectError::unavailable("another writer has changed the offset"));
         }
+        if is_lost {
+            return Ok((records.len(), records.last().map(|last| last.offset + 1)));
+        }
         target
             .written
             .entry(self.partition)
             .or_default()
-            .extend_from_slice(records);
-        Ok(target.next_offset(self.partition))
+            .extend_from_slice(&records[..room]);
+        Ok((room, target.next_offset(self.partition)))
     }
 }
 
@@ -92,7 +104,28 @@ impl SinkWriter for Writer {
     }
 
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
-        self.next = self.link.request(|systems| self.apply(systems, records)).await?;
-        Ok(())
+        self.accepted.clear();
+        let (taken, next) = self.link.request(|systems| self.apply(systems, records)).await?;
+        self.next = next;
+        if taken == records.len() {
+            return Ok(());
+        }
+        self.accepted
+            .extend(records[..taken].iter().map(|record| record.offset));
+        Err(ConnectError::full("the target is full"))
+    }
+
+    fn partly_written(&self) -> Vec<i64> {
+        self.accepted.clone()
+    }
+
+    async fn reopen(&mut self, partition: &SinkPartition) -> Result<bool, ConnectError> {
+        let stored = self.link.request(|systems| {
+            let target = systems.targets.get(&*self.link.topic).ok_or_else(unknown_topic)?;
+            Ok((target.next_offset(partition.partition), target.can_reopen))
+        });
+        let (next, can_reopen) = stored.await?;
+        (self.partition, self.next) = (partition.partition, next);
+        Ok(can_reopen)
     }
 }
