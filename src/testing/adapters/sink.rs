@@ -1,8 +1,13 @@
 //! Checks a sink adapter: writes as successive owners of a partition would, then verifies what the target contains.
 
-use std::{collections::BTreeMap, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime},
+};
 
-use super::{CheckResult, call, check_description, require, violation, with_timeout};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{CheckResult, TIMEOUT, call, check_description, require, violation, with_timeout};
 use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRecord, SinkWriter};
 
 /// Checks a sink against a running system whose target is empty.
@@ -23,6 +28,9 @@ use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRe
 /// | `durability` | The target has each record as soon as its write has returned, and no other. |
 /// | `order` | Records keep their order, and the last value of a key wins. |
 /// | `rejection` | A record that the target cannot take is rejected, and the writer remains usable. |
+/// | `partial write` | The target has each record that [`SinkWriter::partly_written`] reports, which is one of the failed batch. |
+/// | `cancellation` | After a writer is dropped during a write, a new one can write the partition. |
+/// | `reopening` | If [`SinkWriter::reopen`] returns `true`, the writer has the current offset of the given partition, and writes to it. |
 /// | `stored offset` | It follows the last record of its partition, and no record is applied twice. |
 /// | `zombie` | After another writer has written, a write fails as unavailable and has no effect. |
 /// | `topic ID` | An offset that was stored for another topic ID is ignored. |
@@ -57,6 +65,8 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     } else {
         former = None;
     }
+    run.check_reopening().await?;
+    run.check_cancellation().await?;
     let recreated = run.partition(0, "b");
     let mut writer = run.open(&recreated, None, "topic ID").await?;
     // After these writes the stored offset is 323, as `former` expects, so only the topic ID can fence `former`.
@@ -80,6 +90,10 @@ enum Expected {
     /// The record was in a rejected batch, and was then written alone.
     Retried,
     Fenced,
+    /// Its write failed, but reported it as durable.
+    PartlyWritten,
+    /// Its write has no known outcome, so it may arrive at any time.
+    Abandoned,
 }
 
 struct Run<'a> {
@@ -132,6 +146,7 @@ impl Run<'_> {
     }
 
     async fn write_a_bad_record(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> CheckResult {
+        let number = self.expected.len();
         let good = self.record(offset, Expected::Retried);
         let bad = SinkRecord {
             offset: offset + 1,
@@ -142,10 +157,62 @@ impl Run<'_> {
         if let Err(error) = with_timeout("write", writer.write(&[good.clone(), bad])).await? {
             let observed = format!("a bad record fails as {:?}: {error}", error.kind());
             require(error.kind() == ConnectErrorKind::Rejected, "rejection", observed)?;
+            let durable = writer.partly_written();
+            if !durable.is_empty() {
+                require(
+                    durable == [offset],
+                    "partial write",
+                    format!("it reports the offsets {durable:?}, not {offset}"),
+                )?;
+                self.expected[number] = Expected::PartlyWritten;
+                return self.write(writer, [offset + 2]).await;
+            }
             let retry = with_timeout("write", writer.write(&[good])).await?;
             retry.map_err(|error| violation("rejection", format!("the next write fails: {error}")))?;
         }
         self.write(writer, [offset + 2]).await
+    }
+
+    /// Passes a writer back and forth between two partitions, and then lets it find the write of another writer.
+    async fn check_reopening(&mut self) -> CheckResult {
+        let (one, other) = (self.partition(3, "a"), self.partition(4, "a"));
+        let mut shared = self.open(&one, None, "stored offset").await?;
+        self.write(&mut *shared, [7]).await?;
+        for (partition, next) in [(&other, None), (&one, Some(8)), (&other, Some(2)), (&other, Some(4))] {
+            if !call("reopen", shared.reopen(partition)).await? {
+                return Ok(());
+            }
+            let (found, offset) = (shared.next_offset(), next.unwrap_or(0));
+            let next = next.filter(|_| self.stores_offsets);
+            require(
+                found == next,
+                "reopening",
+                format!("`next_offset` is {found:?}, not {next:?}"),
+            )?;
+            self.write(&mut *shared, [offset]).await?;
+            let mut second = self.open(partition, Some(offset + 1), "reopening").await?;
+            self.write(&mut *second, [offset + 1]).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_cancellation(&mut self) -> CheckResult {
+        let (partition, start) = (self.partition(5, "a"), Instant::now());
+        let mut writer = self.open(&partition, None, "stored offset").await?;
+        let records = Vec::from_iter((0..20).map(|offset| self.record(offset, Expected::Abandoned)));
+        let _ = timeout(Duration::ZERO, writer.write(&records)).await;
+        drop(writer);
+        loop {
+            let (sink, records) = (self.sink, [self.record(20, Expected::Abandoned)]);
+            let attempt = timeout(TIMEOUT, async { sink.open(&partition).await?.write(&records).await }).await;
+            match attempt.map_err(|_| violation("cancellation", "the next writer is blocked"))? {
+                Ok(()) => return Ok(()),
+                // The abandoned write can still land, and fence the new writer.
+                Err(error) if error.kind() == ConnectErrorKind::Unavailable && start.elapsed() < TIMEOUT => {}
+                Err(error) => return Err(violation("cancellation", format!("the next writer fails: {error}"))),
+            }
+            sleep(TIMEOUT / 100).await;
+        }
     }
 
     /// Two former owners wake up after the new owner has written a record. One writes the same offset, and the other a
@@ -177,6 +244,9 @@ impl Run<'_> {
         for &number in found {
             let is_known = number < self.expected.len() as u64;
             require(is_known, "durability", format!("record {number} was never written"))?;
+            if self.expected[number as usize] == Expected::Abandoned {
+                continue;
+            }
             let count = counts.entry(number).or_insert(0);
             *count += 1;
             if let Some(previous) = previous.filter(|previous| *count == 1 && *previous > number) {
@@ -189,6 +259,7 @@ impl Run<'_> {
             let is_overwritten = number > 0 && self.expected[number as usize - 1] == Expected::Replaced;
             let rule = match (expected, count) {
                 (Expected::Fenced, 1..) => "zombie",
+                (Expected::PartlyWritten, 0) => "partial write",
                 (Expected::Written, 0) if is_overwritten && counts.contains_key(&(number - 1)) => "order",
                 (Expected::Written | Expected::Retried, 0) => "durability",
                 (Expected::Retried, 2..) if self.stores_offsets => "rejection",

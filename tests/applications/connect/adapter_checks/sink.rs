@@ -37,6 +37,9 @@ enum Fault {
     FencesOnlyOlderOffsets,
     FencesWithoutTopicId,
     IgnoresTopicId,
+    ReportsUnwritten,
+    KeepsItsOffset,
+    KeepsItsLock,
 }
 
 /// A topic ID and the next offset.
@@ -44,6 +47,7 @@ type StoredOffset = Option<(String, i64)>;
 
 #[derive(Default)]
 struct Server {
+    is_locked: bool,
     rows: Vec<(Vec<u8>, u64)>,
     offsets: BTreeMap<String, (String, i64)>,
 }
@@ -143,8 +147,30 @@ impl SinkWriter for Writer {
         (*topic_id == self.partition.topic_id || self.fake.fault == Fault::IgnoresTopicId).then_some(*next)
     }
 
+    fn partly_written(&self) -> Vec<i64> {
+        Vec::from_iter((self.fake.fault == Fault::ReportsUnwritten).then_some(320))
+    }
+
+    async fn reopen(&mut self, partition: &SinkPartition) -> Result<bool, ConnectError> {
+        if self.fake.fault != Fault::KeepsItsOffset || self.partition != *partition {
+            self.stored = self.fake.server.lock().unwrap().offsets.get(&partition.name).cloned();
+        }
+        self.partition = partition.clone();
+        Ok(true)
+    }
+
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
         let fault = self.fake.fault;
+        if fault == Fault::KeepsItsLock {
+            if std::mem::replace(&mut self.fake.server.lock().unwrap().is_locked, true) {
+                return Err(ConnectError::fatal("locked"));
+            }
+            // Several waits, so that a late timer cannot end the write before its timeout.
+            for _ in 0..3 {
+                tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+            }
+            self.fake.server.lock().unwrap().is_locked = false;
+        }
         let row = |record: &SinkRecord| {
             let value: serde_json::Value = serde_json::from_slice(record.value.as_ref()?).ok()?;
             Some((record.key.clone()?, value["n"].as_u64()?))
@@ -209,6 +235,9 @@ async fn each_fault_is_reported_under_its_rule() {
         (Target::Table, Fault::FencesOnlyOlderOffsets, "zombie"),
         (Target::Table, Fault::FencesWithoutTopicId, "zombie"),
         (Target::Table, Fault::IgnoresTopicId, "topic ID"),
+        (Target::Stream, Fault::ReportsUnwritten, "partial write"),
+        (Target::Table, Fault::KeepsItsOffset, "reopening"),
+        (Target::Table, Fault::KeepsItsLock, "cancellation"),
     ] {
         assert_breaks(check(target, fault).await, rule, fault);
     }
