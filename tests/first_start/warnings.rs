@@ -1,6 +1,6 @@
 //! A likely mistake gets a warning, and gets it once.
 use millstream::{
-    connect::{ConnectError, Sink, SinkPartition, SinkWriter},
+    connect::{ConnectError, Sink, SinkPartition, SinkRecord, SinkWriter},
     prelude::*,
     replay::{MemoryInput, MemoryOutput, Replay},
 };
@@ -99,4 +99,52 @@ async fn failed_start_is_reported_once_with_one_remedy() {
     let error = format!("{:?}", app.start(support::word_count()).await.unwrap_err());
     let remedies = error.matches("GroupProtocol::Classic").count();
     assert_eq!((remedies, lines_with("ERROR millstream")), (1, Vec::new()), "{error}");
+}
+
+#[derive(Clone)]
+struct NamedTarget(&'static str);
+
+#[async_trait]
+impl Sink for NamedTarget {
+    fn describe(&self) -> String {
+        self.0.into()
+    }
+
+    async fn check(&self) -> Result<(), ConnectError> {
+        Ok(())
+    }
+
+    async fn open(&self, _: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+        Ok(Box::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl SinkWriter for NamedTarget {
+    async fn write(&mut self, _: &[SinkRecord]) -> Result<(), ConnectError> {
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sink_with_another_target_gets_a_warning() {
+    if rerun_in_child_process("warnings::sink_with_another_target_gets_a_warning", 1) {
+        return;
+    }
+    log::start_capture();
+    let (cluster, dir) = (
+        support::cluster_with_heartbeat(50, &["in"], 2),
+        tempfile::tempdir().unwrap(),
+    );
+    for (target, warnings) in [("old table", 0), ("old table", 0), ("new table", 1)] {
+        let records = (0..9).map(|n| (n.to_string(), n.to_string()));
+        cluster.write("in", StringSerde, StringSerde, records).unwrap();
+        let builder = StreamsBuilder::new();
+        builder.stream::<String, String>("in").for_each(|_, _| {});
+        let app = support::app(dir.path())
+            .commit_interval(millis(20))
+            .sink("in", NamedTarget(target));
+        support::run_app(app, &cluster, builder.build().unwrap()).await;
+        assert_eq!(lines_with("the target of a sink has changed").len(), warnings);
+    }
 }

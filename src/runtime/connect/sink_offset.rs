@@ -93,3 +93,21 @@ impl SinkOffset {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_without_a_target_is_read_whole_and_matches_any() {
+        let partition = TopicPartition::new("out", 0);
+        let old = OffsetToCommit::new(partition.clone(), 9, "millstream-sink:1:ab:7".to_owned());
+        let offset = SinkOffset::from_committed(&old);
+        assert_eq!((&*offset.topic_id, offset.written, offset.next), ("ab", 7, 9));
+        assert!(!is_of_another_target(&old, "a table"));
+        assert_eq!(
+            SinkOffset::from_committed(&offset.to_commit(&partition, "a table")),
+            offset
+        );
+    }
+}

@@ -8,6 +8,8 @@ mod event_time;
 mod fakes;
 mod monitoring;
 mod outages;
+mod sink_failures;
+mod sink_flow;
 mod sinks;
 mod sources;
 
