@@ -4,9 +4,10 @@ use std::process::Command;
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result};
 use crate::test_programs::Build;
-use crate::toolchain;
+use crate::{conda, toolchain};
 
 pub(crate) const PACKAGE: &str = "millstream-connectors";
+const RABBITMQ: &str = "4.2.5";
 const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
 
 /// Installs the tools and the packaged servers. Maven fetches the other servers.
@@ -59,7 +60,21 @@ pub(crate) fn test() -> Result {
             .env("RUSTDOCFLAGS", toolchain::rustdoc_flags()),
     )?;
     // Two at a time, because each test starts its own servers.
-    run::run(with_all("test").args(["--no-fail-fast", "--", "--test-threads=2"]))
+    let arguments = ["--no-fail-fast", "--", "--test-threads=2"];
+    run::run(with_all("test").args(arguments))?;
+    // Debian has RabbitMQ 3, whose defaults and quorum queues differ.
+    let home = conda::environment(
+        &format!("rabbitmq-{RABBITMQ}"),
+        &[format!("rabbitmq-server={RABBITMQ}")],
+    );
+    let home = home.ok_or("cannot install RabbitMQ 4 from conda-forge; this needs micromamba, mamba or conda")?;
+    let script = home.join("lib/rabbitmq/sbin/rabbitmq-server");
+    run::run(
+        with_all("test")
+            .env("MILLSTREAM_TEST_RABBITMQ", script)
+            .args(["--test", "rabbitmq"])
+            .args(arguments),
+    )
 }
 
 /// Prints the rate of the adapters whose benchmarks match `filter`.

@@ -14,6 +14,7 @@
 //! |---|---|
 //! | `keeps_the_contract` | Runs `check_source` or `check_sink`. |
 //! | `survives_failures` | Copies 10,000 messages with two processes and real Kafka. Kills both at each failpoint, and restarts the server. |
+//! | `extended::keeps_its_connections` | A source uses up no delivery during a Kafka outage. A sink runs 24 partitions on its `max_connections`. |
 //! | `benchmark` | Compares the rate through the runtime with a bare loop. `cargo xtask bench connectors` runs it. |
 #![allow(dead_code, unused_macros, reason = "a test program may have only a source or a sink")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a failed step fails the test")]
@@ -21,6 +22,7 @@
 pub(crate) mod benchmark;
 pub(crate) mod failures;
 pub(crate) mod instances;
+pub(crate) mod operation;
 
 use std::time::Duration;
 
@@ -51,6 +53,9 @@ pub(crate) trait SourceSystem: Server {
 
     /// Sends each text as a durable message with a unique ID, in order, and returns once the server has them.
     async fn publish(&mut self, values: Vec<String>);
+
+    /// Makes the empty queue give up a message after at most two deliveries, if the server has such a limit.
+    async fn limit_deliveries(&mut self) {}
 
     /// Reads and acknowledges `count` messages directly with the adapter's client library. Returns the elapsed time.
     /// This is the benchmark's baseline. If the method is not overridden, the benchmark reports nothing.
@@ -90,6 +95,15 @@ macro_rules! adapter_tests {
             #[tokio::test(flavor = "multi_thread")]
             async fn survives_failures() {
                 $crate::harness::failures::$kind::<$system>(concat!(module_path!(), "::survives_failures")).await;
+            }
+
+            mod extended {
+                use super::*;
+
+                #[tokio::test(flavor = "multi_thread")]
+                async fn keeps_its_connections() {
+                    $crate::harness::operation::$kind::<$system>().await;
+                }
             }
 
             // Only an optimised build gives a meaningful rate.

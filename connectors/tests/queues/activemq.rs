@@ -7,7 +7,7 @@ use fe2o3_amqp::link::CreditMode;
 use fe2o3_amqp::session::SessionHandle;
 use fe2o3_amqp::types::definitions::SenderSettleMode;
 use fe2o3_amqp::types::messaging::{self, Body, Header};
-use fe2o3_amqp::types::primitives::{Binary, Value};
+use fe2o3_amqp::types::primitives::{Binary, LazyValue, Value};
 use fe2o3_amqp::{Connection, Receiver, Sender, Session};
 use millstream::connect::ConnectErrorKind::{Fatal, Rejected, Unavailable};
 use millstream::connect::{Limit, Sink, SinkRecord, Source};
@@ -15,8 +15,8 @@ use millstream_connectors::ActiveMq;
 use millstream_test_broker::{QueueMessage, QueueSystem};
 
 use crate::application;
-use crate::harness::{Server, SinkSystem, SourceSystem};
-use crate::support::application::MAX_BYTES;
+use crate::harness::{Server, SinkSystem, SourceSystem, operation};
+use crate::support::application::{Application, MAX_BYTES, TOPIC};
 use crate::support::{SECRET, assert_fails, rerun_in_child};
 use crate::system::{CHILD_URL, System, bytes, ca_param, consume, limit, now, open, read_all, record, write};
 
@@ -163,6 +163,74 @@ async fn a_record_that_closes_the_connection_is_rejected() {
     assert_eq!(broker.0.consume_bodies("large").len(), 1);
     broker.0.server.kill();
     assert_fails(writer.write(&[large(1)]).await, Unavailable, "large");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adapters_handle_ordinary_failures() {
+    let mut broker = Classic::start().await;
+    an_invalid_message_keeps_its_content(&mut broker).await;
+    an_undecodable_message_stays_in_the_broker(&broker).await;
+    control_headers_are_not_forwarded(&mut broker).await;
+    operation::catches_up_under_steady_input(broker.queue("steady"), |values| broker.0.publish("steady", values)).await;
+    operation::drains_into_a_bounded_queue(broker.queue("bounded"), async || broker.0.consume_bodies("bounded")).await;
+    let sink_at = |port| ActiveMq::queue(format!("amqp://app:s3cret@127.0.0.1:{port}"), QUEUE);
+    operation::abandoned_write_closes_its_connection(broker.0.server.port(), sink_at).await;
+}
+
+async fn an_invalid_message_keeps_its_content(broker: &mut Classic) {
+    broker.0.send("maps", "map", Some("card"), "abc");
+    let map = consume(&broker.queue("maps")).await.remove(0);
+    // An `amqp-value` section with a map from the string `body` to three bytes.
+    assert_eq!(map.value.unwrap(), b"\0\x53\x77\xc1\x0c\x02\xa1\x04body\xa0\x03abc");
+    for (name, value) in [
+        ("correlation_id", "c-1"),
+        ("type", "payment"),
+        ("reply_to", "queue://replies"),
+    ] {
+        assert!(map.headers.contains(&(name.into(), bytes(value))), "{name}");
+    }
+}
+
+async fn an_undecodable_message_stays_in_the_broker(broker: &Classic) {
+    let port = broker.0.server.unconverted_port();
+    let (_connection, mut session) = broker.session(port).await;
+    let mut sender = Sender::attach(&mut session, "bare", "odd").await.unwrap();
+    // Half of a surrogate pair is a character in Java, but not in Rust.
+    let character: LazyValue = serde_amqp::from_slice(b"\x73\0\0\xd8\0").unwrap();
+    let message = messaging::Message::builder().header(Header::builder().durable(true).build());
+    assert!(
+        sender
+            .send(message.value(character).build())
+            .await
+            .unwrap()
+            .is_accepted()
+    );
+    let message = consume(&broker.queue("odd")).await.remove(0);
+    assert!(message.error.unwrap().contains("dead-letter queue"));
+    let mut dead_letters = Receiver::attach(&mut session, "dead", "ActiveMQ.DLQ").await.unwrap();
+    let kept = tokio::time::timeout(Duration::from_secs(30), dead_letters.recv::<Body<Value>>()).await;
+    assert!(
+        matches!(kept, Ok(Err(fe2o3_amqp::link::RecvError::MessageDecode(_)))),
+        "{kept:?}"
+    );
+}
+
+async fn control_headers_are_not_forwarded(broker: &mut Classic) {
+    let (mut sent, names) = (
+        record(0, bytes("card"), bytes("a")),
+        ["_AMQ_DUPL_ID", "AMQ_SCHEDULED_DELAY", "trace"],
+    );
+    (sent.timestamp, sent.headers) = (now(), names.map(|name| (name.to_owned(), bytes("1"))).into());
+    write(&broker.queue("from"), &[sent]).await.unwrap();
+    let app = Application::new();
+    app.run(
+        app.builder()
+            .source(TOPIC, broker.queue("from"))
+            .sink(TOPIC, broker.queue("to")),
+    )
+    .await;
+    let properties = broker.0.client.receive("to").unwrap().remove(0).properties;
+    assert_eq!(names.map(|name| properties.contains_key(name)), [false, false, true]);
 }
 
 async fn wrong_settings_are_fatal_at_start_up(broker: &Classic) {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use millstream::connect::ConnectErrorKind::{Fatal, Rejected, Unavailable};
-use millstream::connect::{Sink, SinkRecord, Source};
+use millstream::connect::{Limit, Sink, SinkRecord, Source};
 use millstream_connectors::Sqs;
 use millstream_test_broker::{QueueMessage, QueueSystem};
 use reqsign_aws_v4::{RequestSigner, StaticCredentialProvider};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use crate::application;
-use crate::harness::{Server, SinkSystem, SourceSystem};
+use crate::harness::{Server, SinkSystem, SourceSystem, operation};
 use crate::support::application::MAX_BYTES;
 use crate::support::{SECRET, assert_fails};
 use crate::system::{System, TIMEOUT, bytes, ca_param, consume, limit, now, open, read_all, record, write};
@@ -43,6 +43,22 @@ impl<const FIFO: bool> ElasticMq<FIFO> {
         queue(self.url_of(name))
     }
 
+    fn set_attribute(&self, name: &str, value: &str) {
+        self.bare_loop(|thread, call| {
+            if thread == 0 {
+                call("SetQueueAttributes", json!({"Attributes": {name: value}}));
+            }
+        });
+    }
+
+    fn set_max_receive_count(&mut self, count: u32) {
+        let name = format!("dead-{}", Self::QUEUE);
+        self.create(&name);
+        let target = format!("arn:aws:sqs:elasticmq:000000000000:{name}");
+        let policy = json!({"deadLetterTargetArn": target, "maxReceiveCount": count});
+        self.set_attribute("RedrivePolicy", &policy.to_string());
+    }
+
     /// Times `work` on several threads. It receives the thread's number and a function that signs and sends a request.
     fn bare_loop(&self, work: impl Fn(usize, &dyn Fn(&str, Value) -> Value) + Sync) -> Duration {
         let origin = format!("http://127.0.0.1:{}/", self.0.server.port());
@@ -60,7 +76,7 @@ impl<const FIFO: bool> ElasticMq<FIFO> {
             let (mut head, body) = request.body(body.to_string()).unwrap().into_parts();
             runtime.block_on(signer.sign(&mut head, None)).unwrap();
             let response = agent.run(ureq::http::Request::from_parts(head, body)).unwrap();
-            serde_json::from_slice(&response.into_body().read_to_vec().unwrap()).unwrap()
+            serde_json::from_slice(&response.into_body().read_to_vec().unwrap()).unwrap_or_default()
         };
         let (start, work, call) = (Instant::now(), &work, &call);
         std::thread::scope(|scope| {
@@ -104,6 +120,10 @@ impl<const FIFO: bool> SourceSystem for ElasticMq<FIFO> {
 
     async fn publish(&mut self, values: Vec<String>) {
         self.0.publish(Self::QUEUE, values);
+    }
+
+    async fn limit_deliveries(&mut self) {
+        self.set_max_receive_count(1);
     }
 
     async fn bare_read(&mut self, count: usize) -> Option<Duration> {
@@ -182,6 +202,28 @@ async fn converts_messages_and_reports_bad_input() {
     an_application_handles_bad_input(&mut server).await;
     server.0.server.kill();
     assert_fails(queue(server.url()).check().await, Unavailable, "payments");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adapters_handle_ordinary_failures() {
+    let mut server = Standard::start().await;
+    redeliveries_are_counted_under_a_redrive_policy(&mut server).await;
+    server.set_attribute("DelaySeconds", "2");
+    operation::catches_up_under_steady_input(queue(server.url()), |values| server.0.publish(Standard::QUEUE, values))
+        .await;
+    let port = server.0.server.port();
+    let sink_at = |proxy| queue(server.url().replace(&format!(":{port}"), &format!(":{proxy}")));
+    operation::abandoned_write_closes_its_connection(port, sink_at).await;
+}
+
+async fn redeliveries_are_counted_under_a_redrive_policy(server: &mut Standard) {
+    server.set_max_receive_count(9);
+    server.publish(vec!["a".into()]).await;
+    for expected in 0..3 {
+        let mut reader = open(&queue(server.url()), None).await;
+        let batch = reader.read(Limit::new(1, 1 << 20, TIMEOUT)).await.unwrap();
+        assert_eq!((batch.messages.len(), batch.redeliveries), (1, expected));
+    }
 }
 
 async fn wrong_settings_are_fatal_at_start_up(server: &Standard) {

@@ -218,3 +218,13 @@ async fn start_up_fails_if_the_client_would_log_the_session_token() {
         assert!(script.requests.try_recv().is_err());
     }
 }
+
+#[tokio::test]
+async fn a_failed_entry_leaves_the_others_written() {
+    let response = r#"{"Successful": [{"Id": "4"}, {"Id": "6"}], "Failed": [{"Id": "5", "Code": "InternalError"}]}"#;
+    let script = MockSqs::serve(vec![ATTRIBUTES, (200, response)]);
+    let mut writer = script.queue().open(&Default::default()).await.unwrap();
+    let records = [4, 5, 6].map(|offset| record(offset, None, bytes("a")));
+    assert_fails(writer.write(&records).await, Unavailable, "InternalError");
+    assert_eq!(writer.partly_written(), [4, 6]);
+}

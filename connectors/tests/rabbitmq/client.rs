@@ -3,7 +3,7 @@
 use amqprs::callbacks::DefaultChannelCallback;
 use amqprs::channel::*;
 use amqprs::connection::{Connection, OpenConnectionArguments};
-use amqprs::{BasicProperties, FieldTable};
+use amqprs::{BasicProperties, FieldTable, FieldValue};
 
 pub(crate) struct Client {
     pub(crate) channel: Channel,
@@ -76,4 +76,12 @@ impl Client {
 
 pub(crate) fn message_with_id(text: String) -> (BasicProperties, String) {
     (BasicProperties::default().with_message_id(&text).finish(), text)
+}
+
+pub(crate) fn table<const N: usize>(fields: [(&str, FieldValue); N]) -> FieldTable {
+    let mut table = FieldTable::new();
+    for (name, value) in fields {
+        table.insert(name.try_into().unwrap(), value);
+    }
+    table
 }

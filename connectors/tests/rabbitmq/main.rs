@@ -8,6 +8,7 @@ mod delivery_limit;
 #[macro_use]
 #[path = "../harness/mod.rs"]
 mod harness;
+mod operation;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -19,7 +20,7 @@ use millstream::connect::{Sink, Source};
 use millstream_connectors::RabbitMq;
 use millstream_test_broker::RabbitServer;
 
-use self::client::{Client, message_with_id};
+use self::client::{Client, message_with_id, table};
 use self::harness::{Server, SinkSystem, SourceSystem, number_of};
 
 const BARE_BATCH: usize = 1000;
@@ -72,6 +73,16 @@ impl<const IS_QUORUM: bool> SourceSystem for Queue<IS_QUORUM> {
             .await
             .publish("q", values.into_iter().map(message_with_id))
             .await;
+    }
+
+    async fn limit_deliveries(&mut self) {
+        if IS_QUORUM {
+            let (client, queue) = (self.client().await, amqprs::channel::QueueDeleteArguments::new("q"));
+            client.channel.queue_delete(queue).await.unwrap();
+            client
+                .declare_with("q", "quorum", table([("x-delivery-limit", amqprs::FieldValue::I(1))]))
+                .await;
+        }
     }
 
     async fn bare_read(&mut self, count: usize) -> Option<Duration> {

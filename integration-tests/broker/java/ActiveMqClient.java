@@ -39,6 +39,9 @@ public class ActiveMqClient extends Client {
         if (format.equals("map")) {
             var message = session.createMapMessage();
             message.setBytes("body", body);
+            message.setJMSCorrelationID("c-1");
+            message.setJMSType("payment");
+            message.setJMSReplyTo(session.createQueue("replies"));
             return message;
         }
         return session.createTextMessage(text(body));

@@ -2,6 +2,7 @@ import java.nio.file.*;
 import java.security.cert.X509Certificate;
 import org.apache.activemq.broker.*;
 import org.apache.activemq.broker.region.Subscription;
+import org.apache.activemq.broker.region.policy.*;
 import org.apache.activemq.command.*;
 import org.apache.activemq.security.*;
 import org.apache.activemq.store.kahadb.KahaDBPersistenceAdapter;
@@ -15,6 +16,13 @@ public class ActiveMqServer {
         // Tests kill the process, but not the machine.
         ((KahaDBPersistenceAdapter) broker.getPersistenceAdapter()).setJournalDiskSyncStrategy("never");
         broker.setPlugins(new BrokerPlugin[] {Permissions::new});
+        // The queue `bounded` refuses messages when it is full. The default cursor would move them to disk instead.
+        var bounded = new PolicyEntry();
+        bounded.setMemoryLimit(200_000);
+        bounded.setPendingQueuePolicy(new VMPendingQueueMessageStoragePolicy());
+        broker.setDestinationPolicy(new PolicyMap());
+        broker.getDestinationPolicy().put(new ActiveMQQueue("bounded"), bounded);
+        broker.getSystemUsage().setSendFailIfNoSpace(true);
         broker.setSslContext(new SslContext(Keys.load(), null, null));
         var limit = "?wireFormat.maxFrameSize=4194304";
         broker.addConnector("tcp://127.0.0.1:" + ports[2]);

@@ -11,7 +11,8 @@ use super::server::Server;
 const START_LIMIT: Duration = Duration::from_secs(180);
 /// The real start script. The `rabbitmq-server` on the `PATH` would switch to the system-wide user and directories.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-/// The variable that names the start script of another installation, whose Erlang must be on the `PATH`.
+/// The variable that names the start script of another installation. Its Erlang must be beside it, as in a conda
+/// environment, or on the `PATH`.
 const OTHER_SCRIPT: &str = "MILLSTREAM_TEST_RABBITMQ";
 const PATH_VARIABLES: [&str; 6] = [
     "CONF_ENV_FILE",
@@ -87,6 +88,10 @@ impl RabbitServer {
 
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new(program);
+        if let Some((libraries, _)) = program.rsplit_once("/rabbitmq/") {
+            let path = std::env::var("PATH").unwrap_or_default();
+            command.env("PATH", format!("{libraries}/erlang/bin:{path}"));
+        }
         command
             .env("HOME", self.dir.path())
             .env("ERL_EPMD_ADDRESS", "127.0.0.1")
