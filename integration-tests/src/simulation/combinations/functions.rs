@@ -122,6 +122,16 @@ pub(super) fn foreign_key(key: i64, value: i64) -> i64 {
     Algebra::Mix.new_key(key, value, FOREIGN_KEYS)
 }
 
+/// The keys that `join_many` can select. Most tables lack some of them.
+pub(super) const MANY_KEYS: i64 = 6;
+
+/// Returns up to four keys, which may repeat.
+pub(super) fn many_keys(key: i64, value: i64) -> Vec<i64> {
+    (0..value.rem_euclid(5))
+        .map(|n| (key + (value >> n)).rem_euclid(MANY_KEYS))
+        .collect()
+}
+
 pub(super) fn map_field(value: i64) -> i64 {
     value % 3
 }

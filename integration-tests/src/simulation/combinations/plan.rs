@@ -160,6 +160,12 @@ pub(super) enum Op {
     Join(Join),
     /// A stream-table join.
     Lookup { left: bool, grace: Option<i64> },
+    /// A left join of a stream with its own aggregate, with `OwnUpdates::Excluded`.
+    LookupBeforeUpdate,
+    /// A `join_many` takes three nodes: the topic to the table's task, the lookups, and the topics back.
+    ManyKeys,
+    ManyRows { sees_own: bool },
+    ManyResult,
     ToStream,
     TableFilter { modulus: i64 },
     TableMap { ttl: Option<i64> },
@@ -212,6 +218,14 @@ impl Op {
         )
     }
 
+    /// Returns whether one call of the DSL creates both this node and its reader.
+    pub(super) fn is_part_of_next(self) -> bool {
+        matches!(
+            self,
+            Self::Repartition { explicit: false } | Self::ManyKeys | Self::ManyRows { .. }
+        )
+    }
+
     pub(super) fn has_repartition_topic(self) -> bool {
         self.repartitions() || matches!(self, Self::ForeignKey { .. })
     }
@@ -221,6 +235,8 @@ impl Op {
         matches!(
             self,
             Self::Repartition { .. }
+                | Self::ManyKeys
+                | Self::ManyResult
                 | Self::Regroup { .. }
                 | Self::TopN { .. }
                 | Self::TableCopy(TableCopy::Repartitioned)
@@ -247,7 +263,7 @@ pub(super) struct Node {
 impl Node {
     /// Returns whether the node can write the output topic.
     pub(super) fn can_end(&self) -> bool {
-        !self.rekeyed && !matches!(self.op, Op::Versioned | Op::Repartition { explicit: false })
+        !self.rekeyed && self.op != Op::Versioned && !self.op.is_part_of_next()
     }
 }
 

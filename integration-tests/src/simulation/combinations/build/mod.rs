@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use millstream::prelude::*;
 
-use super::functions::{Algebra, DELETED};
+use super::functions::{Algebra, DELETED, many_keys};
 use super::plan::{GLOBAL_LEAD_MS, Join, JoinType, Key, Node, Op, Plan, late_topic, partition, source_topic};
 
 type Stream = KStream<i64, i64>;
@@ -193,7 +193,7 @@ impl NodeBuilder<'_> {
                 .stream(0)?
                 .flat_map_values_with_key(move |k, v| algebra.copies(*k, *v)),
             Op::SelectKey { keys } => self.stream(0)?.select_key(move |k, v| algebra.new_key(*k, *v, keys)),
-            Op::Repartition { explicit: false } => self.stream(0)?.clone(),
+            Op::Repartition { explicit: false } | Op::ManyKeys | Op::ManyResult => self.stream(0)?.clone(),
             Op::Repartition { .. } if self.plan.is_only_exact() => self.stream(0)?.repartition(),
             Op::Repartition { explicit: true } => {
                 let options = Repartitioned::default().partitions(self.plan.partitions);
@@ -213,6 +213,8 @@ impl NodeBuilder<'_> {
             Op::Collections { ttl, fixed_key } => self.collections(ttl, fixed_key)?,
             Op::Join(join) => self.join_streams(join)?,
             Op::Lookup { left, grace } => self.lookup(left, grace)?,
+            Op::LookupBeforeUpdate => self.lookup(true, None)?,
+            Op::ManyRows { sees_own } => self.join_many(sees_own)?,
             Op::GlobalJoin { versioned } => self.global_lookup(versioned)?,
             Op::Punctuate { wall_clock } => self.punctuation(wall_clock)?,
             Op::Window(window) => return self.windows(window).map(BuiltNode::Windowed),
@@ -253,12 +255,39 @@ impl NodeBuilder<'_> {
             true => self.builder.versioned_global_table(topic, ms(GLOBAL_LEAD_MS)),
             false => self.builder.global_table(topic),
         };
+        if self.built.len().is_multiple_of(2) {
+            let joiner = move |v: &i64, rows: &[Option<i64>]| algebra.tag(*v, rows[0].or(rows[1]).unwrap_or(0));
+            return Some(stream.join_many_global(&table, |_, _| [-1, 0], joiner));
+        }
         Some(stream.left_join_global(&table, |_, _| 0_i64, move |v, row| algebra.tag(*v, or_zero(row))))
+    }
+
+    fn join_many(&self, sees_own: bool) -> Option<Stream> {
+        let (algebra, mut joined) = (self.algebra, Joined::named(self.name().as_str()));
+        if self.plan.ordered {
+            joined = joined.own_updates(if sees_own {
+                OwnUpdates::Included
+            } else {
+                OwnUpdates::Excluded
+            });
+        }
+        let joiner =
+            move |v: &i64, rows: &[Option<i64>]| rows.iter().fold(*v, |v, row| algebra.tag(v, row.unwrap_or(-1)));
+        Some(
+            self.stream(0)?
+                .join_many(joined, self.table(1)?, |k, v| many_keys(*k, *v), joiner),
+        )
     }
 
     fn lookup(&self, left: bool, grace: Option<i64>) -> Option<Stream> {
         let (stream, table, algebra) = (self.stream(0)?, self.table(1)?, self.algebra);
-        let joined = grace.map_or_else(Joined::new, |grace| Joined::new().grace(ms(grace)));
+        let joined = match grace {
+            Some(grace) => Joined::new().grace(ms(grace)),
+            None if self.node.op == Op::LookupBeforeUpdate && self.plan.ordered => {
+                Joined::new().own_updates(OwnUpdates::Excluded)
+            }
+            None => Joined::new(),
+        };
         Some(match left {
             true => stream.left_join_with(table, move |_, v, row| algebra.tag(*v, or_zero(row)), joined),
             false => stream.join_with(table, move |_, v, row| algebra.add(*v, *row), joined),

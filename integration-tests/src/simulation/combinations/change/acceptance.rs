@@ -110,7 +110,9 @@ impl Deployment<'_> {
 
     /// `keys::can_change` has already excluded the other obstacles.
     fn can_move_rows(&self) -> bool {
-        !self.is_ordered() && self.new.branch.is_empty() && !self.ops().any(|op| matches!(op, Op::Async { .. }))
+        !self.is_ordered()
+            && self.new.branch.is_empty()
+            && !self.ops().any(|op| matches!(op, Op::Async { .. } | Op::ManyResult))
     }
 }
 

@@ -100,7 +100,7 @@ fn stays_copartitioned(plan: &Plan) -> bool {
 /// key's records in its new partition can overtake the unread ones in its old partition.
 fn forwards_repartition_topic(plan: &Plan, n: usize) -> bool {
     match plan.nodes[n].op {
-        Op::Repartition { .. } => true,
+        Op::Repartition { .. } | Op::ManyResult => true,
         Op::Filter { .. } | Op::FlatMap | Op::SelectKey { .. } | Op::Merge => plan.nodes[n]
             .inputs
             .iter()

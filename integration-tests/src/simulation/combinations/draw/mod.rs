@@ -315,7 +315,7 @@ impl<'a> Generator<'a> {
         let start = if self.plan.contract == Contract::Unordered || self.one_in(3) {
             let mut fork = at;
             while let Some(input) = self.node(fork).inputs.first().copied()
-                && (self.node(fork).op == Op::Repartition { explicit: false } || !self.one_in(3))
+                && (self.node(fork).op.is_part_of_next() || !self.one_in(3))
             {
                 fork = input;
             }

@@ -23,7 +23,7 @@ const SLIDING: &[Windows] = &[Windows::Sliding(10), Windows::Sliding(40)];
 const SESSION: &[Windows] = &[Windows::Session(10), Windows::Session(30), Windows::Session(60)];
 
 #[rustfmt::skip]
-pub(in super::super) const OPERATORS: [(&str, Add); 38] = [
+pub(in super::super) const OPERATORS: [(&str, Add); 40] = [
     ("filter", |g, at| g.stateless(Op::Filter { modulus: 3 }, at)),
     ("flat_map", |g, at| g.stateless(Op::FlatMap, at)),
     ("re-key", |g, at| g.rekey(at)),
@@ -62,6 +62,8 @@ pub(in super::super) const OPERATORS: [(&str, Add); 38] = [
     ("foreign-key join", |g, at| { let left = g.one_in(2); g.add_on_tables(Op::ForeignKey { left }, at) }),
     ("top_values", |g, at| g.top_values(false, at)),
     ("top_values with expiry", |g, at| g.top_values(true, at)),
+    ("join_many", |g, at| g.join_many(at)),
+    ("join before update", |g, at| g.lookup_before_update(at)),
 ];
 
 /// Recorded seeds choose only among this many operators, so add new ones at the end.
@@ -205,6 +207,37 @@ impl Generator<'_> {
         // An inner join could drop one of the records that close the last windows.
         let left = self.plan.contract != Contract::Ordered || !self.one_in(3);
         self.add(Op::Lookup { left, grace }, &[stream, table])
+    }
+
+    fn join_many(&mut self, at: usize) -> Option<usize> {
+        let [stream, table] = if self.one_in(3) {
+            let stream = self.stream(at)?;
+            [stream, self.select_key(stream)?]
+        } else {
+            self.two_inputs(at)?
+        };
+        let table = match self.one_in(8) {
+            true => self.add_keyed(Op::Versioned, table)?,
+            false => self.table(table, false)?,
+        };
+        let (stream, sees_own) = (self.stream(stream)?, self.one_in(2));
+        let keys = self.add(Op::ManyKeys, &[stream])?;
+        let rows = self.add(Op::ManyRows { sees_own }, &[keys, table])?;
+        self.add(Op::ManyResult, &[rows])
+    }
+
+    /// Joins a stream with its own aggregate: in one task, or after both have changed their keys.
+    fn lookup_before_update(&mut self, at: usize) -> Option<usize> {
+        let stream = self.stream(at).filter(|_| self.plan.ordered)?;
+        let is_local = !self.node(stream).rekeyed && self.one_in(2);
+        let branch = |g: &mut Self| {
+            let branch = if is_local { stream } else { g.select_key(stream)? };
+            g.repartition_if_rekeyed(branch, false)
+        };
+        let updates = branch(self)?;
+        let table = self.add(Op::Aggregate { ttl: None }, &[updates])?;
+        let lookups = branch(self)?;
+        self.add(Op::LookupBeforeUpdate, &[lookups, table])
     }
 
     fn table_join(&mut self, at: usize) -> Option<usize> {

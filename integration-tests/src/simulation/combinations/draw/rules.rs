@@ -72,13 +72,17 @@ pub(in super::super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<No
         }
         | Op::Collections { fixed_key: false, .. } => true,
         Op::ToStream => parents().any(|node| node.shape == OutputShape::Windowed),
-        Op::Repartition { .. } => false,
+        Op::Repartition { .. } | Op::ManyKeys => false,
         Op::Deduplicate { .. } => parents().any(|node| node.op == Op::Repartition { explicit: false }),
         Op::Collections { .. } => parents().any(|node| node.rekeyed || node.op == Op::Repartition { explicit: false }),
         _ => parents().any(|node| node.rekeyed),
     };
     // The rows of a table are only looked up, so they do not delay the stream that is joined with them.
-    let delaying = parents().take(if matches!(op, Op::Lookup { .. }) { 1 } else { 2 });
+    let delaying = parents().take(if matches!(op, Op::Lookup { .. } | Op::ManyRows { .. }) {
+        1
+    } else {
+        2
+    });
     Some(Node {
         op,
         inputs: inputs.to_vec(),

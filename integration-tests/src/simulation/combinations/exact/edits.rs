@@ -102,7 +102,7 @@ fn repartition(plan: &mut Plan, mut n: usize, sides: &[usize]) -> Option<()> {
         };
         let input = &plan.nodes[plan.nodes[reader].inputs[side]];
         let op = match input.shape {
-            _ if input.op == IMPLICIT => continue,
+            _ if input.op.is_part_of_next() => continue,
             OutputShape::Stream => Op::Repartition { explicit: true },
             _ => Op::TableCopy(TableCopy::Repartitioned),
         };
@@ -145,7 +145,7 @@ fn insert(plan: &mut Plan, n: usize, side: usize, op: Op) -> Option<()> {
     let inputs = &plan.nodes[n].inputs;
     let node = draw::node(plan, op, &[inputs[side]])?;
     // The order of topics breaks ties, and the DSL declares an implicit one only with the operator that reads it.
-    let is_later_topic = |input: &usize| *input > inputs[side] && plan.nodes[*input].op == IMPLICIT;
+    let is_later_topic = |input: &usize| *input > inputs[side] && plan.nodes[*input].op.is_part_of_next();
     let at = inputs.iter().copied().find(is_later_topic).unwrap_or(n);
     renumber(plan, |index| index + usize::from(index >= at));
     plan.nodes[n].inputs[side] = at;

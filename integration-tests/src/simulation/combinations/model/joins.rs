@@ -1,6 +1,6 @@
 //! The model of joins of streams and tables. `n` is always the index of a node, and side 0 is the left input.
 
-use super::super::functions::foreign_key;
+use super::super::functions::{MANY_KEYS, foreign_key, many_keys};
 use super::super::plan::{GLOBAL_VERSIONS, Join, JoinType, Key, Op};
 use super::{Model, Record, WorkKind};
 
@@ -63,18 +63,56 @@ impl Model<'_> {
         }
     }
 
-    pub(super) fn look_up(&mut self, n: usize, left: bool, record: Record) {
+    fn excludes_own_updates(&self, n: usize) -> bool {
+        matches!(
+            self.plan.nodes[n].op,
+            Op::LookupBeforeUpdate | Op::ManyRows { sees_own: false }
+        )
+    }
+
+    /// Copies the table of a join that excludes its own updates, once all effects of a cause are complete.
+    pub(super) fn remember_table(&mut self, n: usize) {
+        if self.excludes_own_updates(n) {
+            let table = self.plan.nodes[n].inputs[1];
+            let keys = (0..MANY_KEYS)
+                .map(Key::plain)
+                .chain(self.states[table].rows.keys().copied());
+            self.states[n].rows = keys.filter_map(|key| Some((key, self.row(table, key)?))).collect();
+            self.states[n].logs[0] = self.states[table].logs[0].clone();
+        }
+    }
+
+    fn joined_row(&self, n: usize, key: Key, time: i64) -> Option<i64> {
         let table = self.plan.nodes[n].inputs[1];
-        let row = if self.plan.nodes[table].op == Op::Versioned {
-            let versions = self.states[table].logs[0].iter();
-            let earlier = versions.filter(|row| row.key == record.key && row.time <= record.time);
-            earlier.max_by_key(|row| row.time).copied()
-        } else {
-            self.row(table, record.key)
-        };
-        if let Some(value) = self.joined_value(n, join_type(left), [record.new, row.and_then(|row| row.new)]) {
+        let holder = if self.excludes_own_updates(n) { n } else { table };
+        if self.plan.nodes[table].op != Op::Versioned {
+            return self.row(holder, key)?.new;
+        }
+        let versions = self.states[holder].logs[0].iter();
+        versions
+            .filter(|row| row.key == key && row.time <= time)
+            .max_by_key(|row| row.time)?
+            .new
+    }
+
+    pub(super) fn look_up(&mut self, n: usize, left: bool, record: Record) {
+        let (row, inputs) = (self.joined_row(n, record.key, record.time), &self.plan.nodes[n].inputs);
+        // Within a task, each record that reaches the fork is a cause of its own.
+        if self.plan.nodes[inputs[1]].inputs == [inputs[0]] {
+            self.remember_table(n);
+        }
+        if let Some(value) = self.joined_value(n, join_type(left), [record.new, row]) {
             self.forward(n, record.with(value));
         }
+    }
+
+    pub(super) fn join_many(&mut self, n: usize, record: Record) {
+        let mut value = record.value();
+        for key in many_keys(record.key.id, value) {
+            let row = self.joined_row(n, Key::plain(key), record.time);
+            value = self.plan.nodes[n].algebra.tag(value, row.unwrap_or(-1));
+        }
+        self.forward(n, record.with(value));
     }
 
     pub(super) fn join_global(&mut self, n: usize, versioned: bool, record: Record) {

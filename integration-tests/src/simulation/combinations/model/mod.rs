@@ -240,6 +240,7 @@ impl Model<'_> {
                 self.run_overdue_work(n);
             }
         }
+        (0..self.states.len()).for_each(|n| self.remember_table(n));
     }
 
     /// Returns the current time of an operator that has due work. Work with equal due times runs in node order. While
@@ -275,7 +276,7 @@ impl Model<'_> {
 
     fn send(&mut self, n: usize, record: Record) {
         // The updates of a table keep their order, whichever lane causes them.
-        let is_stream = matches!(self.plan.nodes[n].op, Op::Repartition { .. });
+        let is_stream = matches!(self.plan.nodes[n].op, Op::Repartition { .. } | Op::ManyKeys);
         let lane = if is_stream { self.lane } else { 0 };
         self.states[n].topic.push(((lane, self.partition), record));
     }
@@ -321,7 +322,9 @@ impl Model<'_> {
                 let value = algebra.update(record.key, record.new);
                 self.forward(n, Record::of(Key::plain(id), value, record.time));
             }
-            Op::Repartition { .. } | Op::TableCopy(TableCopy::Repartitioned) => self.send(n, record),
+            Op::Repartition { .. } | Op::ManyKeys | Op::TableCopy(TableCopy::Repartitioned) => self.send(n, record),
+            // The results keep the order in which their keys were read.
+            Op::ManyResult => self.states[n].topic.push(((0, 0), record)),
             Op::TableCopy(_) => self.update_table(n, record, record.new),
             Op::GlobalJoin { versioned } => self.join_global(n, versioned, record),
             Op::Timers(timers) => self.process_keyed(n, timers, record),
@@ -336,7 +339,9 @@ impl Model<'_> {
             Op::Window(window) => self.aggregate_windows(n, window, record),
             Op::Join(join) => self.join_streams(n, join, side, record),
             Op::Lookup { left, grace } if side == 0 => self.join_table(n, left, grace, record),
-            Op::Lookup { .. } => {}
+            Op::LookupBeforeUpdate if side == 0 => self.look_up(n, true, record),
+            Op::ManyRows { .. } if side == 0 => self.join_many(n, record),
+            Op::Lookup { .. } | Op::LookupBeforeUpdate | Op::ManyRows { .. } => {}
             Op::TableJoin(join) => self.join_tables(n, join, side, record),
             Op::ForeignKey { left } => self.join_foreign(n, left, side, record),
             Op::SourceTable { .. } | Op::ToTable { .. } => self.update_table(n, record, algebra.row(id, value)),
