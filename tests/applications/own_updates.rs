@@ -1,4 +1,4 @@
-//! In an ordered topology, a record sees its own update of a table: live, in a replay and in the test driver.
+//! In an ordered topology, whether a record sees its own update of a table is the same live, in a replay and in the test driver.
 use millstream::{
     prelude::*,
     replay::{MemoryInput, MemoryOutput, Replay},
@@ -126,4 +126,73 @@ async fn a_stream_merges_with_its_own_repartitioned_records() {
     let mut values = live(topology, &STEPS).await;
     values.sort_unstable();
     assert_eq!(values, [2, 2, 4, 20, 20, 40]);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Shape {
+    OneTask,
+    Repartitioned,
+    JoinMany,
+}
+
+/// Looks up the count of a step's first item.
+fn stated(shape: Shape, own: OwnUpdates, declares_lookup_first: bool) -> Topology {
+    let builder = StreamsBuilder::exact();
+    let steps = builder.stream::<i64, i64>("in");
+    let branch = || match shape {
+        Shape::OneTask => steps.filter(|_, _| true),
+        _ => steps.repartition(),
+    };
+    let mut branches = [branch(), branch()];
+    branches.rotate_left(usize::from(declares_lookup_first));
+    let [updates, lookups] = branches;
+    let (counts, joined) = (updates.group_by_key().count(), Joined::named("lookup").own_updates(own));
+    let results = match shape {
+        Shape::JoinMany => lookups.join_many(joined, &counts, |from, _| [*from], |_, rows| rows[0].unwrap_or(0)),
+        _ => lookups.left_join_with(&counts, |_, _, count| count.copied().unwrap_or(0), joined),
+    };
+    results.to("out");
+    builder.build().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_option_decides_whatever_the_order_of_declaration() {
+    let mut runs = tokio::task::JoinSet::new();
+    for shape in [Shape::OneTask, Shape::Repartitioned, Shape::JoinMany] {
+        for (own, expected) in [(OwnUpdates::Included, [1, 1, 2]), (OwnUpdates::Excluded, [0, 0, 1])] {
+            for topology in [false, true].map(|first| stated(shape, own, first)) {
+                assert_eq!(in_driver(&topology, &STEPS), expected, "{shape:?}");
+                assert_eq!(replayed(&topology, &STEPS), expected, "{shape:?}");
+            }
+            let reordered = stated(shape, own, own == OwnUpdates::Included);
+            runs.spawn(async move { assert_eq!(live(reordered, &STEPS).await, expected, "{shape:?}") });
+        }
+    }
+    runs.join_all().await;
+}
+
+#[test]
+fn an_option_that_is_missing_or_cannot_apply_is_rejected() {
+    type Stream = KStream<i64, i64>;
+    fn join(stream: &Stream, table: &KTable<i64, i64>, own: OwnUpdates) -> Stream {
+        stream.join_with(table, |_, _, count| *count, Joined::new().own_updates(own))
+    }
+    let rejects = |builder: StreamsBuilder, words: &str, define: fn(&Stream, &KTable<i64, i64>) -> Stream| {
+        let steps = builder.stream::<i64, i64>("in");
+        define(&steps.repartition(), &steps.repartition().group_by_key().count()).to("out");
+        let error = builder.build().unwrap_err().to_string();
+        assert!(error.contains(words) && error.contains("own_updates.rs"), "{error}");
+    };
+    rejects(StreamsBuilder::exact(), "OwnUpdates::Excluded", |steps, counts| {
+        steps.join_many("lookup", counts, |from, _| [*from], |to, _| *to)
+    });
+    rejects(StreamsBuilder::new(), "EventTime::ordered()", |steps, counts| {
+        join(steps, counts, OwnUpdates::Included)
+    });
+    rejects(ordered(), "cannot be applied", |_, counts| {
+        join(&counts.to_stream().map_values(|_| 0), counts, OwnUpdates::Excluded)
+    });
+    rejects(ordered(), "cannot be applied", |steps, counts| {
+        join(&join(steps, counts, OwnUpdates::Included), counts, OwnUpdates::Excluded)
+    });
 }

@@ -170,6 +170,11 @@ async fn a_standby_on_a_third_instance_serves_reads_while_the_owner_is_frozen() 
         .unwrap();
     let (counts, start) = (counts.with_standbys().timeout(TIMEOUT * 3), Instant::now());
     assert_eq!(*counts.get(&"k".to_owned()).await.unwrap(), Some(1));
+    let many = counts.get_many(&["absent", "k"].map(String::from)).await.unwrap();
+    assert!(
+        *many == [None, Some(1)] && matches!(many.freshness, Freshness::Copy(Some(_))),
+        "{many:?}"
+    );
     assert!(start.elapsed() < TIMEOUT, "the owner used up its share of the timeout");
     for (node, key, status) in [(&router, "/k", 200), (&router, "/absent", 404), (&standby, "", 200)] {
         let response = request(node.port, &format!("/tables/counts{key}?max_staleness_ms=30000"), "").await;
