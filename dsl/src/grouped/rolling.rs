@@ -163,7 +163,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
             match self.features.make_conditional(name) {
                 Some(input) => inputs.push(input),
                 None => self.reject(format!(
-                    "count_only_if names `{name}`, but it has no aggregation of that name"
+                    "count_only_if names `{name}`, which is not an aggregation of its main stream"
                 )),
             }
         }
@@ -180,6 +180,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
 
     /// Adds features of a further, co-partitioned stream, such as labels. Its records have no results, and count
     /// however late they are within the longest horizon. The grace period and the tiles are those of the operator.
+    /// The name of `features` identifies the stream and its repartition topic. Columns have the operator's name.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

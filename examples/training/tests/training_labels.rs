@@ -28,7 +28,7 @@ fn a_chargeback_labels_its_payment_and_affects_only_later_features() -> Result<(
     let rows = || -> Result<Vec<_>, BoxError> {
         let rows = driver.read::<i64, Row>("training-set")?.into_iter();
         Ok(rows
-            .map(|(id, row)| (id, row.fraud, row.features.get("terminal_reported_chargebacks_14d")))
+            .map(|(id, row)| (id, row.fraud, row.features.get("terminal_chargebacks_14d")))
             .collect())
     };
     pay(1, 1)?;

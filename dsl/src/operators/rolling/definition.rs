@@ -384,6 +384,7 @@ impl<V: 'static> Rolling<V> {
             kind,
             horizons: horizons.to_vec(),
             frame: self.frame,
+            has_results: true,
             is_conditional: false,
             sample,
         });
@@ -398,7 +399,9 @@ impl<V: 'static> Rolling<V> {
     /// Notes that the result decides whether a record counts in an aggregation. Returns its index, if it exists.
     pub(crate) fn make_conditional(&mut self, name: &str) -> Option<usize> {
         let inputs = &mut self.plan.inputs;
-        let index = inputs.iter().position(|input| &*input.name == name)?;
+        let index = inputs
+            .iter()
+            .position(|input| input.has_results && &*input.name == name)?;
         inputs[index].is_conditional = true;
         Some(index)
     }

@@ -33,6 +33,8 @@ pub(super) struct Input {
     /// The lengths, with both ends included. An open start has made them one millisecond shorter.
     pub(super) horizons: Vec<i64>,
     pub(super) frame: Frame,
+    /// False for an input of a further stream.
+    pub(super) has_results: bool,
     /// Whether a record counts for later ones only if its result allows it.
     pub(super) is_conditional: bool,
     /// A sample value that shows the type of the input's columns, such as 0.0 for a mean.

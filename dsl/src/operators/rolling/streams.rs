@@ -87,8 +87,10 @@ impl<V: 'static> Rolling<V> {
         let Rolling { plan, extractors, .. } = other;
         let (first_input, first_feature) = (self.plan.inputs.len(), self.plan.features().count());
         for input in plan.inputs {
-            let name = format!("{}_{}", plan.name, input.name).into();
-            self.plan.inputs.push(Input { name, ..input });
+            self.plan.inputs.push(Input {
+                has_results: false,
+                ..input
+            });
             self.extractors.push(Box::new(|_, _| Ok(false)));
         }
         let features = first_feature..self.plan.features().count();
