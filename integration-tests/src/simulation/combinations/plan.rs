@@ -147,8 +147,7 @@ pub(super) enum Op {
     Merge,
     Timers(Timers),
     Async { calls: Calls, capacity: usize },
-    /// Rolling features. If `filters` is set, some records have no result.
-    Rolling { horizon: i64, grace: i64, filters: bool },
+    Rolling(RollingOp),
     Deduplicate { within: i64 },
     Collections { ttl: i64, fixed_key: bool },
     ToTable { ttl: Option<i64> },
@@ -184,6 +183,18 @@ pub(super) enum Op {
     TableCopy(TableCopy),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct RollingOp {
+    pub(super) horizon: i64,
+    pub(super) grace: i64,
+    /// Whether some records have no result.
+    pub(super) filters: bool,
+    /// Adds a feature with this delay, and one with an open start, without the current record and with a decision.
+    pub(super) delay: Option<i64>,
+    /// Whether the second input, if there is one, has erasures instead of labels.
+    pub(super) erases: bool,
+}
+
 impl Op {
     pub(super) fn is_sliding(self) -> bool {
         matches!(self, Self::Window(window) if matches!(window.windows, Windows::Sliding(_)))
@@ -214,7 +225,7 @@ impl Op {
     pub(super) fn has_late_stream(self) -> bool {
         matches!(
             self,
-            Self::Join(_) | Self::Rolling { .. } | Self::Window(Window { keeps_late: true, .. })
+            Self::Join(_) | Self::Rolling(_) | Self::Window(Window { keeps_late: true, .. })
         )
     }
 

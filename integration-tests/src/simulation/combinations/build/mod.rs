@@ -202,11 +202,7 @@ impl NodeBuilder<'_> {
             Op::Merge => self.stream(0)?.merge(self.stream(1)?),
             Op::Timers(timers) => self.timers(timers)?,
             Op::Async { calls, capacity } => self.calls(calls, capacity)?,
-            Op::Rolling {
-                horizon,
-                grace,
-                filters,
-            } => self.rolling(horizon, grace, filters)?,
+            Op::Rolling(op) => self.rolling(op)?,
             Op::Deduplicate { within } => self
                 .stream(0)?
                 .deduplicate(move |k, v| algebra.identity(*k, *v), ms(within)),

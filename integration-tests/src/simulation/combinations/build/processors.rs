@@ -5,7 +5,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 
 use super::super::functions::{Algebra, Event, LIST_LENGTH, Timers, map_field};
-use super::super::plan::Calls;
+use super::super::plan::{Calls, RollingOp};
 use super::{NodeBuilder, Stream, ms};
 
 struct Fold(Algebra);
@@ -156,7 +156,8 @@ impl NodeBuilder<'_> {
         })
     }
 
-    pub(super) fn rolling(&self, horizon: i64, grace: i64, filters: bool) -> Option<Stream> {
+    pub(super) fn rolling(&self, op: RollingOp) -> Option<Stream> {
+        let RollingOp { horizon, grace, .. } = op;
         let (algebra, mut features) = (self.algebra, Rolling::<i64>::named(self.name()).grace(ms(grace)));
         let [count] = features.count("count", [ms(horizon)]);
         let [xor] = features.fold("xor", [ms(horizon)], |value| *value, |a, b| a ^ b);
@@ -170,10 +171,37 @@ impl NodeBuilder<'_> {
             let exact = [Some(r[count]), r[xor], r[last].get(1).copied(), r[gap]];
             algebra.tag_features(*value, exact, [r[median], r[variance], Some(r[decayed])])
         };
-        if filters {
+        if op.filters {
             features = features.emit_if(move |value| algebra.keeps(0, *value, 3));
         }
-        Some(self.grouped(0)?.rolling(features, output))
+        let Some(delay) = op.delay else {
+            return Some(self.grouped(0)?.rolling(features, output));
+        };
+        let [approved] = features.open_start().without_current().sum("approved", horizons, small);
+        let [earlier] = features
+            .delayed(ms(delay))
+            .distinct("earlier", horizons, |value| value % 5);
+        let name = format!("{}-1", self.name());
+        let other = self
+            .stream(1)
+            .map(|stream| stream.group_by_key_with(Grouped::named(name.as_str())));
+        let mut labels = Rolling::<i64>::named("labels");
+        let labelled = (other.is_some() && !op.erases).then(|| labels.sum("labelled", horizons, small)[0]);
+        let results = self.grouped(0)?.rolling_with(features, move |value, r| {
+            let details = [r[approved], r[earlier], labelled.map_or(0, |labelled| r[labelled])];
+            details
+                .into_iter()
+                .fold(output(value, r), |all, detail| algebra.tag(all, detail))
+        });
+        let results = results.count_only_if(["approved"], |result| result % 3 != 0);
+        Some(match other {
+            Some(other) if op.erases => results
+                .erased_by(&other)
+                .into_stream()
+                .map_values(|result| result.unwrap_or(0)),
+            Some(other) => results.with_stream(&other, labels).into_stream(),
+            None => results.into_stream(),
+        })
     }
 
     pub(super) fn collections(&self, ttl: i64, fixed_key: bool) -> Option<Stream> {

@@ -64,7 +64,7 @@ pub(super) fn can_change(plan: &Plan) -> bool {
     let keeps_old_keys = |node: &Node| {
         matches!(
             node.op,
-            Op::Rolling { .. } | Op::TopN { .. } | Op::TopValues { .. } | Op::Collections { .. }
+            Op::Rolling(_) | Op::TopN { .. } | Op::TopValues { .. } | Op::Collections { .. }
         )
     };
     let tolerates_other_partitions = stays_copartitioned(plan)

@@ -3,7 +3,7 @@
 //! `Node::hold` is how long upstream operators can delay a node's input. A longer grace period upstream increases it.
 
 use super::super::draw;
-use super::super::plan::{Contract, Defined, Emit, Join, Op, Plan, Weights, Window, Windows};
+use super::super::plan::{Contract, Defined, Emit, Join, Op, Plan, RollingOp, Weights, Window, Windows};
 use super::Edit;
 use crate::simulation::scenarios::{SeedRng, pick};
 
@@ -31,7 +31,7 @@ pub(super) fn draw_setting_edit(draw: &mut SeedRng, plan: &mut Plan) -> Option<E
         match &mut op {
             Op::Window(Window { grace, .. })
             | Op::Join(Join { grace, .. })
-            | Op::Rolling { grace, .. }
+            | Op::Rolling(RollingOp { grace, .. })
             | Op::Lookup { grace: Some(grace), .. } => *grace += extra_grace,
             Op::SourceTable { ttl: ttl @ None } | Op::Aggregate { ttl: ttl @ None } => *ttl = Some(LONG_TTL),
             Op::TopValues { ttl: ttl @ None, .. } => *ttl = Some(LONG_TTL),

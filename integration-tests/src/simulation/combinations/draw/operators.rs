@@ -2,7 +2,7 @@
 //! multiples of 10 ms, so that some records arrive exactly when a timer fires or a window closes.
 
 use super::super::functions::{Algebra, Timers};
-use super::super::plan::{Calls, Contract, Defined, Emit, Join, JoinType, Op, Weights, Window, Windows};
+use super::super::plan::{Calls, Contract, Defined, Emit, Join, JoinType, Op, RollingOp, Weights, Window, Windows};
 use super::Generator;
 
 /// Appends an operator, and any conversions that it needs, to a node. Returns the index of the last new node.
@@ -143,15 +143,18 @@ impl Generator<'_> {
     fn rolling(&mut self, at: usize) -> Option<usize> {
         let (horizon, grace) = (self.duration(), self.grace(at));
         // This is not a random choice, because one more random number would change the topologies of recorded seeds.
-        let filters = at % 3 == 2;
-        self.add_keyed(
-            Op::Rolling {
-                horizon,
-                grace,
-                filters,
-            },
-            at,
-        )
+        let variant = (at as i64 + (horizon + grace) / 10) % 5;
+        let op = Op::Rolling(RollingOp {
+            horizon,
+            grace,
+            filters: at % 3 == 2,
+            delay: (variant > 1).then_some([1, 10, 30, 70][at % 4]),
+            erases: variant == 4,
+        });
+        match variant {
+            3.. => self.add_on_streams(op, at),
+            _ => self.add_keyed(op, at),
+        }
     }
 
     fn collections(&mut self, at: usize) -> Option<usize> {

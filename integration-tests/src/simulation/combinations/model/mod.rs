@@ -329,11 +329,7 @@ impl Model<'_> {
             Op::GlobalJoin { versioned } => self.join_global(n, versioned, record),
             Op::Timers(timers) => self.process_keyed(n, timers, record),
             Op::Async { calls, .. } => self.call(n, calls, record),
-            Op::Rolling {
-                horizon,
-                grace,
-                filters,
-            } => self.rolling_features(n, horizon, grace, filters, record),
+            Op::Rolling(op) => self.rolling(n, op, side, record),
             Op::Deduplicate { within } => self.deduplicate(n, within, record),
             Op::Collections { ttl, .. } => self.collect(n, ttl, record),
             Op::Window(window) => self.aggregate_windows(n, window, record),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::functions::{Event, LIST_LENGTH, Timers, map_field};
-use super::super::plan::Calls;
+use super::super::plan::{Calls, RollingOp};
 use super::{DueWork, Model, Record, WorkKind};
 
 impl Model<'_> {
@@ -63,17 +63,58 @@ impl Model<'_> {
         }
     }
 
-    pub(super) fn rolling_features(&mut self, n: usize, horizon: i64, grace: i64, filters: bool, record: Record) {
-        if record.time < self.observe(n, record.time) - grace {
-            return self.late(n, record);
+    /// The first log has the records, with their results in `old`, and the second the labels.
+    pub(super) fn rolling(&mut self, n: usize, op: RollingOp, side: usize, record: Record) {
+        if side == 1 && op.erases {
+            self.states[n].logs[0].retain(|r| r.key != record.key);
+            return self.forward(n, record.with(0));
         }
-        let log = &mut self.states[n].logs[0];
-        log.push(record);
-        if filters && !self.plan.nodes[n].algebra.keeps(0, record.value(), 3) {
-            return;
+        let algebra = self.plan.nodes[n].algebra;
+        let has_result = side == 0 && (!op.filters || algebra.keeps(0, record.value(), 3));
+        let allowance = if has_result {
+            0
+        } else {
+            op.horizon + op.delay.unwrap_or(0)
+        };
+        if record.time < self.observe(n, record.time) - op.grace - allowance {
+            return match side {
+                0 => self.late(n, record),
+                _ => self.results.late_updates += 1,
+            };
         }
+        let result = has_result.then(|| {
+            let details = op.delay.map(|delay| self.rolling_details(n, op.horizon, delay, record));
+            let plain = self.rolling_features(n, op.horizon, record);
+            details
+                .into_iter()
+                .flatten()
+                .fold(plain, |all, detail| algebra.tag(all, detail))
+        });
+        self.states[n].logs[side].push(Record { old: result, ..record });
+        if let Some(result) = result {
+            self.forward(n, record.with(result));
+        }
+    }
+
+    fn rolling_details(&self, n: usize, horizon: i64, delay: i64, record: Record) -> [i64; 3] {
+        let aged = |side: usize, from: i64, to: i64| {
+            let log = self.states[n].logs[side].iter();
+            log.filter(move |r| r.key == record.key && (from..=to).contains(&(record.time - r.time)))
+        };
+        let small = |r: &Record| r.value().rem_euclid(100);
+        let approved = aged(0, 0, horizon - 1).filter(|r| r.old.is_none_or(|result| result % 3 != 0));
+        let earlier = BTreeSet::from_iter(aged(0, delay, delay + horizon).map(|r| r.value() % 5));
+        [
+            approved.map(small).sum(),
+            earlier.len() as i64,
+            aged(1, 0, horizon).map(small).sum(),
+        ]
+    }
+
+    fn rolling_features(&self, n: usize, horizon: i64, record: Record) -> i64 {
+        let log = self.states[n].logs[0].iter().chain([&record]);
         let times = record.time - horizon..=record.time;
-        let recent = log.iter().filter(|r| r.key == record.key && times.contains(&r.time));
+        let recent = log.filter(|r| r.key == record.key && times.contains(&r.time));
         let mut recent: Vec<_> = recent.copied().collect();
         recent.sort_by_key(|r| r.time);
         let (count, previous) = (recent.len(), recent.iter().rev().nth(1));
@@ -95,7 +136,7 @@ impl Model<'_> {
             Some(recent.iter().map(|r| small(r) * weight(r)).sum()),
         ];
         let algebra = self.plan.nodes[n].algebra;
-        self.forward(n, record.with(algebra.tag_features(record.value(), exact, floats)));
+        algebra.tag_features(record.value(), exact, floats)
     }
 
     pub(super) fn deduplicate(&mut self, n: usize, within: i64, record: Record) {
