@@ -67,6 +67,8 @@ struct Operator {
     rows: bool,
     /// Whether all topology optimisations are enabled.
     optimized: bool,
+    /// Whether each key first gets a record that is 50 minutes ahead.
+    future: bool,
 }
 
 const fn operator(name: &'static str, make: fn(&StreamsBuilder, u64)) -> Operator {
@@ -77,6 +79,7 @@ const fn operator(name: &'static str, make: fn(&StreamsBuilder, u64)) -> Operato
         step_us: 10,
         rows: false,
         optimized: false,
+        future: false,
     }
 }
 
@@ -297,6 +300,34 @@ const JOINS: [Operator; 11] = [
     operator("self-join, one store", self_join).every_us(1_000).optimized(),
 ];
 
+/// These run only with few keys, so that each has many records.
+const ROLLING: [Operator; 5] = [
+    operator("rolling last", |b, _| rolling_last(b, 1)),
+    operator("rolling last with tiles", |b, _| rolling_last(b, 100)),
+    operator("rolling distinct", |b, _| rolling_distinct(b, 0)),
+    operator("rolling distinct with a delay", |b, _| rolling_distinct(b, 100)),
+    Operator {
+        future: true,
+        ..operator("rolling distinct after a future record", |b, _| rolling_distinct(b, 0))
+    },
+];
+
+fn rolling_last(builder: &StreamsBuilder, tile_ms: u64) {
+    let mut features = Rolling::named("store")
+        .grace(millis(0))
+        .tiles(millis(tile_ms), millis(0));
+    features.last("values", 10, [seconds(10)], String::clone);
+    groups(builder).rolling(features, |_, _| ()).for_each(|_, _| ());
+}
+
+fn rolling_distinct(builder: &StreamsBuilder, delay_ms: u64) {
+    let mut features = Rolling::named("store");
+    features
+        .delayed(millis(delay_ms))
+        .distinct("values", [hours(1)], String::clone);
+    groups(builder).rolling(features, |_, _| ()).for_each(|_, _| ());
+}
+
 fn outer_join(builder: &StreamsBuilder, keys: u64) {
     let both = |v: Option<&String>, row: Option<&String>| joined_length(v.map_or("", |v| v), row.map_or("", |v| v));
     input(builder)
@@ -461,12 +492,22 @@ fn preload_state(feed: &Feed<'_>) {
             .pipe_bytes("rows", Some(key.as_bytes()), Some(b"row"), 0, &feed.headers)
             .unwrap();
     }
+    for n in (0..feed.keys).filter(|_| feed.operator.future) {
+        write_key(n, &mut key);
+        feed.driver
+            .pipe_at("in", key.clone(), "ahead".to_owned(), 3_000_000)
+            .unwrap();
+    }
     feed.pipe(feed.keys * feed.operator.topics.len() as u64);
 }
 
 fn operators(c: &mut Criterion<ThreadTime>) {
     for operator in &STATELESS {
         measure(c, operator, Engine::Stateless, 10_000);
+    }
+    for operator in &ROLLING {
+        measure(c, operator, Engine::Memory, KEYS[0]);
+        measure(c, operator, Engine::RocksDb, KEYS[0]);
     }
     for operator in STATEFUL.iter().chain(&JOINS) {
         for keys in KEYS {
