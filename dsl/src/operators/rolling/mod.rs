@@ -1,7 +1,7 @@
 //! Rolling features: enriches each record with aggregates over the recent records of its key.
 //!
 //! All state is in one key-value store with a changelog, so memory is bounded by the row cache and a standby replica
-//! can serve queries. A key has a head row (`history`), immutable pages of older records (`log`), and a row for each
+//! can serve queries. A key has a head row (`history`), pages of older records (`log`), and a row for each
 //! distinct value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every
 //! prefix of the changelog is a usable state.
 //!
