@@ -50,6 +50,7 @@ mod query_failover;
 mod refused_records;
 mod replay;
 mod rolling;
+mod rolling_options;
 mod shop;
 mod slow_functions;
 mod source_errors;

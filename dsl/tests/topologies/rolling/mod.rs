@@ -4,6 +4,9 @@ mod bad_input;
 mod collections;
 mod columns;
 mod features;
+mod horizons;
+mod options;
+mod rows;
 mod statistics;
 mod top_n;
 
