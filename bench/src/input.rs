@@ -44,6 +44,9 @@ pub enum Data {
     Ticks,
     /// An hour of small records with timestamps in whole minutes. Each five minutes have 10,000 new keys.
     Clicks,
+    /// The items of a [file of clicks](crate::recommendations::load_clicks) by visit, with `copies` times the visits and
+    /// `shops` times the items.
+    Shop { copies: u64, shops: u64 },
     /// Text records with the sequence numbers `first`, `first + step` and so on. Ten numbers span a millisecond.
     Text { keys: u64, first: u64, step: u64 },
     /// Table rows to join with `Text`, one per key. The field is the number of keys. The rows are older than `Text`.
@@ -111,6 +114,10 @@ impl Data {
                 Self::Ticks => (!n, number(start + 2 * HOUR), start + HOUR),
                 Self::Text { keys, first, step } => text(first + n * step, keys, start),
                 Self::Rows(_) => (n, format!("row-{n:046}").into_bytes(), start - MINUTE),
+                Self::Shop { copies, shops } => {
+                    let (visit, item) = crate::recommendations::click(n, copies, shops)?;
+                    (visit, number(item), start + n)
+                }
                 Self::Clicks => {
                     let (key, minute) = click(n, records);
                     (key, number(n), start + minute * MINUTE)

@@ -2,6 +2,7 @@
 pub mod bids;
 pub mod digest;
 pub mod input;
+pub mod recommendations;
 pub mod usage;
 
 use std::time::Duration;

@@ -82,6 +82,7 @@ final class Topologies {
                 counts.process(Workarounds.Expiry::new, "counts");
                 write(Long.class, counts);
             }
+            case "neighbours" -> write(long[][].class, Neighbours.of(builder, stream(0, Long.class)));
             case "direct" -> sums(0);
             case "one" -> sums(1);
             case "two" -> sums(2);

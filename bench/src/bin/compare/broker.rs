@@ -151,6 +151,8 @@ impl Broker {
         let mut topics = self.topics_of(job)?;
         // The group commits no offsets for these.
         topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
+        // Markers keep the lag of an ordered topic above zero. The command `finish` waits for its records.
+        topics.retain(|topic| !topic.contains("-ordered-"));
         topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
         topics.extend(job.inputs.iter().cloned());
         let client = self
@@ -170,6 +172,32 @@ impl Broker {
             .zip(bounds)
             .map(|(partition, (_, end))| end - committed.get(partition).unwrap_or(&0));
         Ok(lags.sum())
+    }
+
+    /// Describes the committed records in the job's changelogs and repartition topics, per input record.
+    pub(crate) fn internal_records(&mut self, job: &Job, input: u64) -> Result<String, BoxError> {
+        let (mut topics, mut counts) = (self.topics_of(job)?, BTreeMap::<&str, f64>::new());
+        topics.retain(|topic| topic.ends_with("-changelog") || topic.ends_with("-repartition"));
+        for topic in &topics {
+            let raw = <Option<Vec<u8>>>::default_serde;
+            for (_, value) in self
+                .cluster
+                .read::<Option<Vec<u8>>, Option<Vec<u8>>>(topic, raw(), raw())?
+            {
+                let name = if millstream::is_marker(value.as_deref()) {
+                    "markers"
+                } else {
+                    &topic[job.id.len() + 1..]
+                };
+                *counts.entry(name).or_default() += 1.0 / input as f64;
+            }
+        }
+        let parts = Vec::from_iter(counts.iter().map(|(name, count)| format!("{name} {count:.2}")));
+        Ok(format!(
+            "; {:.2} internal records each ({})",
+            counts.values().sum::<f64>(),
+            parts.join(", ")
+        ))
     }
 
     /// Sums the log sizes of the job's own topics.

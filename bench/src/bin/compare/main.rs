@@ -15,7 +15,7 @@ mod topologies;
 mod workloads;
 
 use clap::Parser;
-use millstream_bench::{BoxError, digest, input};
+use millstream_bench::{BoxError, digest, input, recommendations::load_clicks};
 
 use broker::Broker;
 use harness::Harness;
@@ -31,6 +31,7 @@ fn main() -> Result<(), BoxError> {
     }
     let options = Options::parse();
     let workloads = options.workloads()?;
+    options.clicks.as_deref().map(load_clicks).transpose()?;
     let broker = Broker::start(options.partitions, 1, |config| config)?;
     let report = Harness::start(&options, &workloads, broker)?.run_all(&workloads);
     report.print(&options)

@@ -39,6 +39,9 @@ impl Measurement<'_> {
         if self.engine == Engine::Millstream && !self.job.bare {
             samples[0].note += &format!("; started in {startup_s:.1} s");
         }
+        if workload.counts_records {
+            samples[0].note += &self.broker.internal_records(self.job, records)?;
+        }
         let second_stage = workload.second_stage.filter(|_| !options.load_only);
         if let Some(((name, data), topic)) = second_stage.zip(self.job.inputs.last()) {
             // A few `Ticks` records advance stream time, which fires half of the timers. Report the cost per timer.

@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use crate::{
     engine::{Client, Engine},
     input::{Data, PROFILE_BYTES},
-    workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, SCALING, Workload},
+    workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, RECOMMENDATIONS, SCALING, Workload},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -15,6 +15,8 @@ enum Suite {
     Real,
     /// Async calls, rolling features, timers and TTL.
     Features,
+    /// The neighbours of each item, from the file `--clicks`.
+    Recommendations,
     /// Millstream alone, with more state, partitions, latency and threads.
     Scaling,
     /// Millstream alone, with the system's allocator and with mimalloc.
@@ -34,6 +36,9 @@ pub(crate) struct Options {
     /// Engines to run, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kafka-streams,millstream")]
     pub(crate) engines: Vec<Engine>,
+    /// A CSV file in time order, whose first columns are the numbers of a visit and an item.
+    #[arg(long, required_if_eq("suite", "recommendations"))]
+    pub(crate) clicks: Option<PathBuf>,
     /// Factor for the number of records.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
@@ -79,7 +84,8 @@ pub(crate) struct Options {
     /// Minimum warm-up of each JVM.
     #[arg(long, default_value_t = 60)]
     pub(crate) warm_up_seconds: u64,
-    /// Skips repetitions that would end after this time. Default: no limit with `--runs`, else 14 for `real` and 5 for others.
+    /// Skips repetitions that would end after this time. Default: no limit with `--runs`, else 14 for `real`, 3 for
+    /// `recommendations` and 5 for others.
     #[arg(long)]
     minutes: Option<u32>,
     /// Fails a measurement after this time. Default: a minute, and more for large inputs.
@@ -112,6 +118,7 @@ impl Options {
         let all = match self.suite {
             Suite::Real => REAL,
             Suite::Features => FEATURES,
+            Suite::Recommendations => RECOMMENDATIONS,
             Suite::Scaling => SCALING,
             Suite::Allocator => ALLOCATOR,
             Suite::Backlog => BACKLOG,
@@ -147,6 +154,7 @@ impl Options {
         let default = match (self.runs, self.suite) {
             (Some(_), _) => u32::MAX,
             (None, Suite::Real) => 14,
+            (None, Suite::Recommendations) => 3,
             (None, _) => 5,
         };
         Duration::from_secs(60) * self.minutes.unwrap_or(default)

@@ -35,6 +35,8 @@ pub(crate) struct Workload {
     pub(crate) baseline: Option<&'static str>,
     /// Whether the workload runs only once by default, because it takes long or mostly waits.
     pub(crate) runs_once: bool,
+    /// Whether the report lists the records in each internal topic.
+    pub(crate) counts_records: bool,
     /// Overrides options. Only Millstream runs such a workload.
     pub(crate) vary: Option<fn(&mut Options)>,
 }
@@ -52,6 +54,7 @@ pub(crate) const fn workload(name: &'static str, inputs: &'static [Data], record
         expected_results: None,
         baseline: None,
         runs_once: false,
+        counts_records: false,
         vary: None,
     }
 }
@@ -146,6 +149,19 @@ pub(crate) const FEATURES: &[Workload] = &[
         runs_once: true,
         ..workload("many-timers", &[Orders], 10_000_000, Stream)
     },
+];
+
+const fn neighbours(inputs: &'static [Data], copies: u64) -> Workload {
+    workload("neighbours", inputs, copies * 116_285, Table)
+}
+
+pub(crate) const RECOMMENDATIONS: &[Workload] = &[
+    Workload {
+        counts_records: true,
+        ..neighbours(&[Data::Shop { copies: 1, shops: 1 }], 1)
+    },
+    neighbours(&[Data::Shop { copies: 10, shops: 1 }], 10).varied("10x-visits", Some("neighbours"), |_| {}),
+    neighbours(&[Data::Shop { copies: 10, shops: 10 }], 10).varied("10x-items", Some("10x-visits"), |_| {}),
 ];
 
 const LONG_FILTER: Workload = Workload {

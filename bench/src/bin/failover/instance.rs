@@ -13,36 +13,45 @@ use millstream_test_broker::{Signal, free_ports, send_signal};
 /// The arguments of the child process.
 #[derive(Args)]
 pub(crate) struct Settings {
-    bootstrap: String,
+    pub(crate) bootstrap: String,
     /// Also the application ID and the input topic.
-    protocol: String,
-    name: String,
-    port: u16,
-    state: PathBuf,
+    pub(crate) protocol: String,
+    pub(crate) name: String,
+    pub(crate) port: u16,
+    pub(crate) state: PathBuf,
+}
+
+impl Settings {
+    pub(crate) fn app(&self) -> KafkaStreamsBuilder {
+        KafkaStreams::builder(&self.protocol)
+            .group_protocol(match &*self.protocol {
+                "classic" => GroupProtocol::Classic,
+                _ => GroupProtocol::Streams,
+            })
+            .bootstrap_servers(self.bootstrap.clone())
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .instance_name(self.name.clone())
+            .standby_replicas(1)
+            .state_dir(self.state.clone())
+            .application_server("127.0.0.1", self.port)
+    }
 }
 
 #[tokio::main]
 pub(crate) async fn serve(settings: Settings) -> Result<(), BoxError> {
     // Standard input closes when the parent ends.
     std::thread::spawn(|| std::process::exit(std::io::stdin().read_line(&mut String::new()).map_or(1, |_| 0)));
-    let builder = StreamsBuilder::new();
-    drop(
-        builder
-            .stream::<i64, i64>(&*settings.protocol)
-            .group_by_key()
-            .count_with("counts"),
-    );
-    let app = KafkaStreams::builder(&settings.protocol)
-        .group_protocol(match &*settings.protocol {
-            "classic" => GroupProtocol::Classic,
-            _ => GroupProtocol::Streams,
-        })
-        .bootstrap_servers(settings.bootstrap)
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .instance_name(settings.name)
-        .standby_replicas(1)
-        .state_dir(settings.state)
-        .application_server("127.0.0.1", settings.port);
+    let (topic, has_lists) = (&*settings.protocol, settings.protocol == crate::lists::NAME);
+    let builder = if has_lists {
+        StreamsBuilder::exact()
+    } else {
+        StreamsBuilder::new()
+    };
+    match has_lists {
+        true => drop(millstream_bench::recommendations::neighbours(&builder, topic)),
+        false => drop(builder.stream::<i64, i64>(topic).group_by_key().count_with("counts")),
+    }
+    let app = settings.app();
     tokio::spawn(HttpService::new(app.handle()).serve(settings.port));
     Ok(app.run(builder.build()?, CloseOptions::default()).await?)
 }

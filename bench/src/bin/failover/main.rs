@@ -1,6 +1,7 @@
 //! Measures how soon reads and tasks resume after an instance is killed or frozen, on a real broker.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod instance;
+mod lists;
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -36,12 +37,16 @@ struct Arguments {
 enum Child {
     #[command(hide = true)]
     Instance(Settings),
+    /// Serves recommendation lists by query from two instances instead, and kills one.
+    Lists(lists::Options),
 }
 
 fn main() -> Result<(), BoxError> {
     let arguments = Arguments::parse();
-    if let Some(Child::Instance(settings)) = arguments.child {
-        return instance::serve(settings);
+    match arguments.child {
+        Some(Child::Instance(settings)) => return instance::serve(settings),
+        Some(Child::Lists(options)) => return lists::run(&options),
+        None => {}
     }
     let broker = JvmCluster::start(&ServerConfig::new(1))?;
     println!(

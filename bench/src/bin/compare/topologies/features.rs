@@ -5,6 +5,7 @@ use std::{
 };
 
 use millstream::prelude::*;
+use millstream_bench::recommendations::{self, Neighbours};
 use serde::{Deserialize, Serialize};
 
 use super::App;
@@ -91,6 +92,13 @@ pub(super) fn count(app: &App<'_>, store: Materialized<i64, i64>) {
     numbers(app, 0)
         .group_by_key()
         .count_with(store)
+        .to_stream()
+        .to(app.output());
+}
+
+pub(super) fn neighbours(app: &App<'_>) {
+    app.use_json::<Neighbours>();
+    recommendations::neighbours(&app.builder, &app.job.inputs[0])
         .to_stream()
         .to(app.output());
 }

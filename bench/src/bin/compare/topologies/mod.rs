@@ -12,7 +12,11 @@ use crate::engine::Job;
 
 pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
     let app = App {
-        builder: StreamsBuilder::new(),
+        builder: if job.topology == "neighbours" {
+            StreamsBuilder::exact()
+        } else {
+            StreamsBuilder::new()
+        },
         job,
     };
     match job.topology.as_str() {
@@ -34,6 +38,7 @@ pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
         "count" => features::count(&app, Materialized::named("counts")),
         "ttl" => features::count(&app, Materialized::named("counts").ttl(minutes(10))),
         "long-ttl" => features::count(&app, Materialized::named("counts").ttl(days(1))),
+        "neighbours" => features::neighbours(&app),
         "direct" => requests::sums(&app, 0),
         "one" => requests::sums(&app, 1),
         "two" => requests::sums(&app, 2),
