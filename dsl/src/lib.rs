@@ -25,6 +25,8 @@ pub mod window;
 pub mod prelude {
     #[cfg(feature = "msgpack")]
     pub use crate::serde::msgpack;
+    #[cfg(feature = "calendar")]
+    pub use crate::window::CalendarWindows;
     pub use crate::{
         driver::TopologyTestDriver,
         engine::{BoxError, Handlers, LogAndContinue, LogAndFail, OffsetReset, PunctuationType, Record},

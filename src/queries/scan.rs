@@ -150,9 +150,11 @@ fn open_rows(source: &Source, store: &CommittedStore, range: &Range, order: Orde
         rows(store, range, order).ok_or_else(|| scan_error(source))?,
         source.clone(),
     );
-    Ok(Box::new(
-        rows.map(move |row| row.map_err(|error| source.state_error(error))),
-    ))
+    let varying = source.queries.topology.varying_windows(&source.store);
+    Ok(Box::new(rows.map(move |row| {
+        let (key, window, value) = row.map_err(|error| source.state_error(error))?;
+        Ok((key, window.map(|window| varying(window.start).unwrap_or(window)), value))
+    })))
 }
 
 fn scan_error(source: &Source) -> Error {

@@ -198,7 +198,12 @@ impl Source {
             return self.check_intact(&open).and(rows).map(|rows| (rows, open.freshness));
         }
         let rows = find(&open.store, key, query).ok_or_else(|| self.unsupported_query_error(query))?;
-        let rows = rows.map_err(|error| self.state_error(error))?;
+        let mut rows = rows.map_err(|error| self.state_error(error))?;
+        if let CommittedStore::Window(_) = open.store {
+            let varying = self.queries.topology.varying_windows(&self.store);
+            rows.iter_mut()
+                .for_each(|row| row.to_ms = varying(row.from_ms).map(|window| window.end).or(row.to_ms));
+        }
         self.check_intact(&open)?;
         Ok((rows, open.freshness))
     }

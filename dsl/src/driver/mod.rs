@@ -263,6 +263,7 @@ impl TopologyTestDriver {
             codec: codec(name, key, value),
             store,
             window_size_ms,
+            varying: Box::new(self.core.topology.varying_windows(name)),
         })
     }
 

@@ -261,6 +261,7 @@ pub struct WindowView<K, V> {
     pub(super) codec: Codec<K, V>,
     pub(super) store: Rc<WindowStore>,
     pub(super) window_size_ms: i64,
+    pub(super) varying: Box<dyn Fn(i64) -> Option<Window>>,
 }
 
 impl<K, V> WindowView<K, V> {
@@ -355,10 +356,8 @@ impl<K, V> WindowView<K, V> {
     }
 
     fn window(&self, start: i64) -> Window {
-        Window {
-            start,
-            end: start.saturating_add(self.window_size_ms),
-        }
+        let end = start.saturating_add(self.window_size_ms);
+        (self.varying)(start).unwrap_or(Window { start, end })
     }
 }
 

@@ -71,6 +71,13 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
                 Alignment::From(ms) => {
                     base_settings("unlimited", Setting::WindowSize).with_ms(Setting::WindowStart, ms)
                 }
+                Alignment::Calendar {
+                    period,
+                    zone,
+                    offset_ms,
+                    ..
+                } => base_settings(&format!("calendar {period} in {zone}"), Setting::WindowSize)
+                    .with_ms(Setting::WindowStart, offset_ms),
                 Alignment::Custom => base_settings("custom", Setting::WindowSize),
             },
             Self::Time(TimeWindowKind::Sliding(_)) => base_settings("sliding", Setting::WindowSize),
@@ -161,7 +168,10 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         let on_close = strategy == EmitStrategy::OnWindowClose;
         let emit = if on_close { ON_WINDOW_CLOSE } else { "on update" };
         let windows = (window_kind.extent(), window_kind.settings().with(Setting::Emit, emit));
-        let planned = materialized.plan_windowed(builder, &store, inherited, windows, on_close);
+        let mut planned = materialized.plan_windowed(builder, &store, inherited, windows, on_close);
+        if let WindowKind::Time(TimeWindowKind::Aligned(windows)) = &window_kind {
+            planned.store.windows = Some(windows.clone());
+        }
         builder.check_grace_is_stated(&store, window_kind.states_grace());
         builder.check_not_always_null(&store, Some(&planned.plan.key));
         builder.check_not_always_null(&store, Some(&planned.plan.value));

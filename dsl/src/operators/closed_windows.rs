@@ -19,7 +19,7 @@ use crate::{
         grace::Grace,
         time::{Clock, EmitPosition, HasTime, TimedOperator, Timing},
     },
-    window::{Emission, EmitStrategy, Window},
+    window::{Alignment, Emission, EmitStrategy, SharedWindows, Window},
 };
 
 /// The final result of a window, as it is stored.
@@ -77,9 +77,10 @@ impl<W: WindowOperator> TimedOperator for W {
     fn next_due(&self) -> i64 {
         let closed = self.closed_windows();
         match closed.emitted.next.get() {
-            next if closed.emits_on_close && next <= closed.clock.newest() => {
-                next.saturating_add(closed.span_ms.max(1))
-            }
+            next if closed.emits_on_close && next <= closed.clock.newest() => match &closed.calendar {
+                Some(calendar) => calendar.window_at(next).end.saturating_add(closed.grace.ms.get()),
+                None => next.saturating_add(closed.span_ms.max(1)),
+            },
             _ => i64::MAX,
         }
     }
@@ -98,6 +99,9 @@ impl<W: WindowOperator> TimedOperator for W {
         let closed = self.closed_windows();
         closed.emit_until(cx, self.rows(), closed.emitted.next.get(), cx.no_headers(), has_time)
     }
+    fn first_open(&self, now: i64) -> Option<i64> {
+        self.closed_windows().first_open(now)
+    }
     fn emitted(&self) -> Option<&EmitPosition> {
         Some(&self.closed_windows().emitted)
     }
@@ -114,6 +118,33 @@ pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission, has_inc
     }
 }
 
+/// Windows of varying length without gaps or overlap. Each closes by its own end.
+#[derive(Clone)]
+struct Calendar {
+    windows: SharedWindows,
+    /// The last result, because every record asks for it.
+    last: Cell<Window>,
+}
+
+impl Calendar {
+    fn of(windows: &SharedWindows) -> Option<Self> {
+        matches!(windows.alignment(), Alignment::Calendar { .. }).then(|| Self {
+            windows: windows.clone(),
+            last: Cell::new(Window { start: 0, end: 0 }),
+        })
+    }
+
+    fn window_at(&self, time: i64) -> Window {
+        let Window { start, end } = self.last.get();
+        if !(start..end).contains(&time)
+            && let Err(window) = self.windows.each(time, Err)
+        {
+            self.last.set(window);
+        }
+        self.last.get()
+    }
+}
+
 /// The clock of an aggregation, and the progress of its final results.
 pub(crate) struct ClosedWindows {
     pub(crate) clock: Rc<Clock>,
@@ -121,8 +152,9 @@ pub(crate) struct ClosedWindows {
     pub(crate) grace: Rc<Grace>,
     /// Whether the aggregation emits final results rather than updates.
     emits_on_close: bool,
-    /// How long after its time a row closes.
+    /// How long after its time a row closes, unless there is a `calendar`.
     span_ms: i64,
+    calendar: Option<Calendar>,
     store: Rc<str>,
     /// The position is committed as a row's time plus this offset, to match the value that Kafka Streams commits.
     offset_ms: i64,
@@ -140,12 +172,14 @@ impl ClosedWindows {
         store: &str,
         emission: Emission,
         (span_ms, grace_ms, offset_ms): (i64, i64, i64),
+        windows: Option<&SharedWindows>,
     ) -> Self {
+        let calendar = windows.and_then(Calendar::of);
         let (emitted, grace) = (Rc::new(EmitPosition::default()), Rc::new(Grace::of(grace_ms)));
         let emits_on_close = emission.strategy == EmitStrategy::OnWindowClose;
         if emits_on_close {
             scope.set_table_role(TableRole::Final);
-            let (get, set, grace) = (emitted.clone(), emitted.clone(), grace.clone());
+            let (get, set, grace, calendar) = (emitted.clone(), emitted.clone(), grace.clone(), calendar.clone());
             scope.keep_metadata(
                 store,
                 move || match get.next.get() {
@@ -159,7 +193,8 @@ impl ClosedWindows {
                     // Kafka Streams and earlier versions commit only this position, so derive from it which windows
                     // have closed.
                     if next > 0 {
-                        grace.close_until(next.saturating_add(span_ms.saturating_sub(grace_ms) - 1));
+                        let start = calendar.as_ref().map(|calendar| calendar.window_at(next).start);
+                        grace.close_until(start.unwrap_or(next.saturating_add(span_ms.saturating_sub(grace_ms) - 1)));
                     }
                 },
             );
@@ -193,6 +228,7 @@ impl ClosedWindows {
             grace,
             emits_on_close,
             span_ms,
+            calendar,
             throttled_until: Cell::new(i64::MIN),
             fetched: RefCell::default(),
             fetched_to: Cell::new(-1),
@@ -205,8 +241,19 @@ impl ClosedWindows {
         self.grace.closed(self.clock.now())
     }
 
+    fn first_open(&self, now: i64) -> Option<i64> {
+        Some(
+            self.calendar
+                .as_ref()?
+                .window_at(now.saturating_sub(self.grace.ms.get()))
+                .start,
+        )
+    }
+
     fn last_closed_time(&self) -> i64 {
-        self.clock.now().saturating_sub(self.span_ms.max(1))
+        let now = self.clock.now();
+        self.first_open(now)
+            .map_or(now.saturating_sub(self.span_ms.max(1)), |start| start - 1)
     }
 
     pub(crate) fn is_due(&self) -> bool {

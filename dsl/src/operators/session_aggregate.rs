@@ -79,7 +79,7 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
             windows,
             fold: fold.clone(),
             merge: merge.clone(),
-            closed: ClosedWindows::open(scope, &plan.store, emission, (span_ms, windows.grace_ms, 0)),
+            closed: ClosedWindows::open(scope, &plan.store, emission, (span_ms, windows.grace_ms, 0), None),
             plan: plan.clone(),
             store,
             output,

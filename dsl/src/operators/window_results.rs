@@ -64,7 +64,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             plan: plan.clone(),
             store,
             emission,
-            closed: ClosedWindows::open(scope, &plan.store, emission, times_ms),
+            closed: ClosedWindows::open(scope, &plan.store, emission, times_ms, plan.windows.as_ref()),
             late,
             missed_windows: Cell::new(0),
             is_aggregated: Cell::new(false),

@@ -1,6 +1,6 @@
 //! Windowed keys as Kafka Streams writes them to user topics.
 use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
-use crate::window::{Alignment, SharedWindows, Window, Windowed};
+use crate::window::{SharedWindows, Window, Windowed};
 
 /// A serde for keys with time windows. It writes the inner key, followed by the window start as 8 bytes. The window end
 /// is not written, so the serde needs the window size to compute it. Kafka Streams: `TimeWindowedSerializer`.
@@ -38,7 +38,7 @@ impl<K> TimeWindowedSerde<K> {
         Self {
             inner,
             size_ms: windows.size_ms(),
-            custom: (windows.alignment() == Alignment::Custom).then(|| windows.clone()),
+            custom: windows.vary_in_length().then(|| windows.clone()),
         }
     }
 

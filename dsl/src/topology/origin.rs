@@ -90,6 +90,13 @@ impl Topology {
         Ok(self)
     }
 
+    /// Returns a function from a start to its window, which gives `None` unless the windows of the store vary in length.
+    #[doc(hidden)]
+    pub fn varying_windows(&self, store: &str) -> impl Fn(i64) -> Option<crate::window::Window> + use<> {
+        let windows = self.any_store_named(store).and_then(|store| store.windows.clone());
+        move |start| windows.as_ref()?.starting_at(start)
+    }
+
     /// Returns the assembler of a store, or `None` if the store has one row per key.
     #[doc(hidden)]
     pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {

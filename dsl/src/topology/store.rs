@@ -35,6 +35,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) default_caching: bool,
     /// Builds a key's value for queries. `None` if the store has one row per key.
     pub(crate) assembler: Option<Arc<dyn super::Assemble>>,
+    /// The windows of an aggregation, which give a row its end.
+    pub(crate) windows: Option<crate::window::SharedWindows>,
     /// A `StoreSerdes<K, V>`, for the handles of processors.
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
     /// Converts rows to text for queries.
@@ -72,6 +74,7 @@ impl StoreBuilder {
             default_backend: false,
             default_caching: false,
             assembler: None,
+            windows: None,
             serdes: None,
             text: None,
             keys: None,

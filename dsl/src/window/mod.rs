@@ -2,6 +2,8 @@
 //!
 //! Lengths are given as [`Duration`](std::time::Duration) (see [`millis`], [`seconds`], [`minutes`], [`hours`],
 //! [`days`]) and stored as whole milliseconds. Building the topology reports invalid definitions.
+#[cfg(feature = "calendar")]
+mod calendar;
 mod duration;
 mod emit;
 mod join;
@@ -12,6 +14,8 @@ mod time;
 mod unlimited;
 mod windowed;
 
+#[cfg(feature = "calendar")]
+pub use calendar::CalendarWindows;
 pub use duration::{days, hours, millis, minutes, seconds};
 pub use emit::EmitStrategy;
 pub use join::JoinWindows;
@@ -35,7 +39,7 @@ impl PartialEq for StatesGrace {
     }
 }
 
-/// Windows that depend only on a record's timestamp: tumbling, hopping and unlimited windows.
+/// Windows that depend only on a record's timestamp: tumbling, hopping, calendar and unlimited windows.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not say what windows are wanted",
     label = "no definition of windows",

@@ -16,7 +16,7 @@ trait AnyWindows: Send + Sync {
     fn closes(&self) -> bool;
     fn problem(&self) -> Option<String>;
     fn as_time_windows(&self) -> Option<&TimeWindows>;
-    fn alignment(&self) -> Alignment;
+    fn alignment(&self) -> Alignment<'_>;
 }
 impl<W: Windows> AnyWindows for W {
     fn each(&self, timestamp: i64, f: &mut dyn FnMut(Window) -> ControlFlow<()>) {
@@ -41,8 +41,12 @@ impl<W: Windows> AnyWindows for W {
     fn as_time_windows(&self) -> Option<&TimeWindows> {
         (self as &dyn Any).downcast_ref()
     }
-    fn alignment(&self) -> Alignment {
+    fn alignment(&self) -> Alignment<'_> {
         let windows = self as &dyn Any;
+        #[cfg(feature = "calendar")]
+        if let Some(calendar) = windows.downcast_ref::<super::CalendarWindows>() {
+            return calendar.alignment();
+        }
         match (
             windows.downcast_ref::<TimeWindows>(),
             windows.downcast_ref::<UnlimitedWindows>(),
@@ -55,10 +59,19 @@ impl<W: Windows> AnyWindows for W {
 }
 
 /// Where windows start, in milliseconds.
-#[derive(PartialEq, Eq)]
-pub(crate) enum Alignment {
+pub(crate) enum Alignment<'a> {
     Every(i64),
     From(i64),
+    #[cfg_attr(
+        not(feature = "calendar"),
+        expect(dead_code, reason = "only calendar windows create it")
+    )]
+    Calendar {
+        period: &'static str,
+        zone: &'a str,
+        offset_ms: i64,
+        states_grace: bool,
+    },
     Custom,
 }
 
@@ -88,7 +101,7 @@ impl SharedWindows {
     pub(crate) fn grace_ms(&self) -> i64 {
         self.0.grace_ms()
     }
-    pub(crate) fn alignment(&self) -> Alignment {
+    pub(crate) fn alignment(&self) -> Alignment<'_> {
         self.0.alignment()
     }
     pub(crate) fn closes(&self) -> bool {
@@ -102,16 +115,23 @@ impl SharedWindows {
         self.0.as_time_windows().is_some_and(TimeWindows::tumbles)
     }
     pub(crate) fn states_grace(&self) -> bool {
-        self.0.as_time_windows().is_none_or(|windows| windows.states_grace.0)
+        match self.alignment() {
+            Alignment::Calendar { states_grace, .. } => states_grace,
+            _ => self.0.as_time_windows().is_none_or(|windows| windows.states_grace.0),
+        }
     }
-    /// Returns the custom window that begins at `start`. Stores keep only the start, and custom windows can vary in length.
+    pub(crate) fn vary_in_length(&self) -> bool {
+        matches!(self.alignment(), Alignment::Calendar { .. } | Alignment::Custom)
+    }
+    /// Returns the window that begins at `start`, if windows vary in length. Stores keep only the start.
     pub(crate) fn starting_at(&self, start: i64) -> Option<Window> {
         let find = || {
             self.each(start, |window| if window.start == start { Err(window) } else { Ok(()) })
                 .err()
         };
         // Ignore a panic in the user's `Windows::each` here. It is reported when it happens during record processing.
-        (self.alignment() == Alignment::Custom).then(|| catch_unwind(AssertUnwindSafe(find)).ok()?)?
+        self.vary_in_length()
+            .then(|| catch_unwind(AssertUnwindSafe(find)).ok()?)?
     }
     /// The start of the first window that holds `timestamp`.
     pub(crate) fn first_start(&self, timestamp: i64) -> Option<i64> {

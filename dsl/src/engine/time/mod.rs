@@ -129,6 +129,10 @@ pub(crate) trait TimedOperator {
     fn assume_no_input_before(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
         Ok(())
     }
+    /// Returns the start of the first window that is open at `now`, unless that follows from the operator's span.
+    fn first_open(&self, _now: i64) -> Option<i64> {
+        None
+    }
     /// Emits the results of [`next_due`](Self::next_due). The clock has reached that time, and only
     /// `assume_no_input_before` moves it further.
     fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {

@@ -160,7 +160,8 @@ impl Clocks {
             clock.newest.set(time);
             node.operator.grace().inspect(|grace| grace.reopen());
             node.operator.rewound(cx, limit)?;
-            let open_from = time.saturating_sub(node.span_ms).saturating_add(1).max(0);
+            let by_span = time.saturating_sub(node.span_ms).saturating_add(1).max(0);
+            let open_from = node.operator.first_open(time).unwrap_or(by_span);
             if let Some(emitted) = node
                 .operator
                 .emitted()
