@@ -62,7 +62,8 @@ impl Key {
 
     /// Encodes the key as one number for an output topic. ID 7 with the window from 20 to 40 is `7_000020_000040`.
     pub(super) fn code(self) -> i64 {
-        (self.id * 1_000_000 + self.start) * 1_000_000 + self.end
+        // The bounds of a calendar day would otherwise reach the digits of the ID.
+        (self.id * 1_000_000 + self.start % 490_000) * 1_000_000 + self.end % 490_000
     }
 
     /// Extracts the ID from a number that `code` has returned. The division rounds, because `start` may be negative.
@@ -71,11 +72,18 @@ impl Key {
     }
 }
 
+pub(super) const DAY_MS: i64 = 86_400_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Windows {
-    Hopping { size: i64, advance: i64 },
+    Hopping {
+        size: i64,
+        advance: i64,
+    },
     Sliding(i64),
     Session(i64),
+    /// Calendar days, of which one starts at this time.
+    Days(i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,6 +213,7 @@ impl Op {
         match self {
             Self::Window(window) if window.emit != Emit::Updates => match window.windows {
                 Windows::Hopping { size, .. } => size + window.grace,
+                Windows::Days(_) => DAY_MS + DAY_MS / 8 + window.grace,
                 Windows::Sliding(length) | Windows::Session(length) => length + window.grace + 1,
             },
             Self::Join(join) if join.join != JoinType::Inner => join.before.max(join.after) + join.grace + 1,

@@ -2,7 +2,7 @@
 
 use millstream::prelude::*;
 
-use super::super::plan::{Emit, Window, Windows};
+use super::super::plan::{DAY_MS, Emit, Window, Windows};
 use super::{NodeBuilder, ms};
 
 impl NodeBuilder<'_> {
@@ -24,6 +24,17 @@ impl NodeBuilder<'_> {
         let table = match window.windows {
             Windows::Hopping { size, advance } => {
                 let windows = TimeWindows::of(ms(size)).advance_by(ms(advance)).grace(grace);
+                match is_cogroup {
+                    true => self.cogrouped()?.windowed_by(windows).aggregate(|| 0),
+                    false => self.grouped(0)?.windowed_by(windows).emit(emit).reduce(reduce),
+                }
+            }
+            Windows::Days(boundary) => {
+                // India is five and a half hours ahead of UTC.
+                let local_time = (self.origin + boundary + 19_800_000) % DAY_MS;
+                let windows = CalendarWindows::days("Asia/Kolkata")
+                    .offset(ms(local_time))
+                    .grace(grace);
                 match is_cogroup {
                     true => self.cogrouped()?.windowed_by(windows).aggregate(|| 0),
                     false => self.grouped(0)?.windowed_by(windows).emit(emit).reduce(reduce),

@@ -89,6 +89,7 @@ pub(super) fn draw_window_edit(draw: &mut SeedRng, plan: &Plan) -> Option<Edit> 
             Op::Window(window) if changes_emit && window.emit == Emit::OnClose => window.emit = Emit::Updates,
             Op::Window(window) => match &mut window.windows {
                 Windows::Hopping { size, .. } | Windows::Sliding(size) | Windows::Session(size) => *size *= 2,
+                Windows::Days(boundary) => *boundary += 10,
             },
             Op::TopValues {
                 weights: Weights::HalfLife(ms),

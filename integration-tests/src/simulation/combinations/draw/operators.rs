@@ -23,7 +23,7 @@ const SLIDING: &[Windows] = &[Windows::Sliding(10), Windows::Sliding(40)];
 const SESSION: &[Windows] = &[Windows::Session(10), Windows::Session(30), Windows::Session(60)];
 
 #[rustfmt::skip]
-pub(in super::super) const OPERATORS: [(&str, Add); 40] = [
+pub(in super::super) const OPERATORS: [(&str, Add); 41] = [
     ("filter", |g, at| g.stateless(Op::Filter { modulus: 3 }, at)),
     ("flat_map", |g, at| g.stateless(Op::FlatMap, at)),
     ("re-key", |g, at| g.rekey(at)),
@@ -64,6 +64,7 @@ pub(in super::super) const OPERATORS: [(&str, Add); 40] = [
     ("top_values with expiry", |g, at| g.top_values(true, at)),
     ("join_many", |g, at| g.join_many(at)),
     ("join before update", |g, at| g.lookup_before_update(at)),
+    ("calendar", |g, at| g.calendar(at)),
 ];
 
 /// Recorded seeds choose only among this many operators, so add new ones at the end.
@@ -178,6 +179,19 @@ impl Generator<'_> {
     fn window(&mut self, choices: &[Windows], emit: Emit, at: usize) -> Option<usize> {
         let op = self.window_op(choices, emit, at);
         self.add_keyed(op, at)
+    }
+
+    fn calendar(&mut self, at: usize) -> Option<usize> {
+        // The other plans expect every window to close, and no run lasts a day.
+        let emit = match self.plan.contract == Contract::Ordered && !self.plan.closes_when_idle {
+            true => self.pick(&[Emit::Updates, Emit::OnClose, Emit::Suppressed]),
+            false => Emit::Updates,
+        };
+        let op = self.window_op(&[Windows::Days(530), Windows::Days(600)], emit, at);
+        match emit != Emit::OnClose && self.one_in(4) {
+            true => self.add_on_streams(op, at),
+            false => self.add_keyed(op, at),
+        }
     }
 
     fn windowed_cogroup(&mut self, at: usize) -> Option<usize> {

@@ -1,7 +1,7 @@
 //! The model of windowed aggregations. `EmitStrategy::OnWindowClose` and `Suppressed::until_window_closes` are modelled
 //! alike. They differ only in the order in which they emit windows that close at the same time.
 
-use super::super::plan::{Emit, Key, Window, Windows};
+use super::super::plan::{DAY_MS, Emit, Key, Window, Windows};
 use super::{Model, Record, WorkKind};
 
 /// A record that has arrived at the windowed aggregation of node `n`.
@@ -26,7 +26,7 @@ impl Arrival {
     fn closes_at(self, key: Key) -> i64 {
         let grace = self.window.grace;
         match self.window.windows {
-            Windows::Hopping { .. } => key.end + grace,
+            Windows::Hopping { .. } | Windows::Days(_) => key.end + grace,
             Windows::Sliding(_) => key.end + grace + 1,
             Windows::Session(gap) => key.end + gap + grace + 1,
         }
@@ -51,6 +51,15 @@ impl Model<'_> {
         };
         let is_accepted = match window.windows {
             Windows::Hopping { size, advance } => self.add_to_hopping_windows(arrival, size, advance),
+            Windows::Days(boundary) => {
+                let start = if record.time < boundary {
+                    boundary - DAY_MS
+                } else {
+                    boundary
+                };
+                let key = arrival.key(start, start + DAY_MS);
+                self.add(arrival, key, self.row(n, key))
+            }
             Windows::Sliding(size) => self.add_to_sliding_windows(arrival, size),
             Windows::Session(gap) => self.extend_session(arrival, gap),
         };
