@@ -16,11 +16,10 @@ use crate::{
     clock::Clock,
     cluster::Cluster,
     config::StreamsConfig,
-    dsl::{engine::Topology, prelude::Headers},
+    dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
     replay::{
         Input,
-        packed::RawRow,
         source::{Source, SourceProgress, SourceSettings},
         spool::Spool,
     },
@@ -133,7 +132,9 @@ fn read(mut source: Source, settings: &SourceSettings, progress: &SourceProgress
     let topic = source.topic.clone();
     let cancelled = |_| Error::new(ErrorKind::IllegalState, "the load has ended");
     let outcome = source.read(settings, progress, |row| {
-        sender.send(Ok(Some(to_source_record(row)))).map_err(cancelled)
+        sender
+            .send(Ok(Some(SourceRecord::copy_of(row.partition(), &row.record()))))
+            .map_err(cancelled)
     });
     let (read, skipped) = (progress.read.load(Relaxed), progress.skipped.load(Relaxed));
     if outcome.is_ok() && skipped > 0 {
@@ -146,19 +147,6 @@ fn read(mut source: Source, settings: &SourceSettings, progress: &SourceProgress
     }
     // The receiver is gone if another instance has completed the load.
     sender.send(outcome.map(|()| None)).ok();
-}
-
-fn to_source_record(row: RawRow<'_>) -> SourceRecord {
-    let (record, parsed, mut headers) = (row.record(), Headers::new(), Vec::new());
-    record.headers.read_into(&parsed);
-    parsed.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
-    SourceRecord {
-        partition: row.partition(),
-        key: record.key.map(<[u8]>::to_vec),
-        value: record.value.map(<[u8]>::to_vec),
-        timestamp: record.timestamp,
-        headers,
-    }
 }
 
 impl Iterator for Reader {

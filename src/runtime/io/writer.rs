@@ -16,7 +16,11 @@ use crate::{
         ProducerConfig, ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
     },
     config::StreamsConfig,
-    dsl::{engine::mutants::is_injected, prelude::Headers, topology::HistoryPlan},
+    dsl::{
+        engine::{RawRecord, mutants::is_injected},
+        prelude::Headers,
+        topology::HistoryPlan,
+    },
     error::{Error, ErrorKind},
 };
 
@@ -39,6 +43,19 @@ impl SourceRecord {
             value,
             timestamp,
             headers: Vec::new(),
+        }
+    }
+
+    pub(crate) fn copy_of(partition: i32, record: &RawRecord<'_>) -> Self {
+        let (parsed, mut headers) = (Headers::new(), Vec::new());
+        record.headers.read_into(&parsed);
+        parsed.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+        Self {
+            partition,
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+            timestamp: record.timestamp,
+            headers,
         }
     }
 

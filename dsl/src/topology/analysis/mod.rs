@@ -124,4 +124,14 @@ impl Topology {
     pub fn has_requests(&self) -> bool {
         self.inner.nodes.iter().any(|node| node.role == Role::Requests)
     }
+
+    /// Whether a source topic is read with `StreamsBuilder::requests`, without a repartition.
+    #[doc(hidden)]
+    pub fn reads_requests(&self, topic: &str) -> bool {
+        let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.into()));
+        let readers = nodes.iter().filter(|node| node.source_topics().contains(&topic));
+        readers
+            .flat_map(|node| &node.children)
+            .any(|n| nodes[*n].role == Role::Requests)
+    }
 }

@@ -202,6 +202,15 @@ impl Writer {
         self.commit(session, &[]).await
     }
 
+    pub(super) async fn append(mut self, session: &Session<'_>, records: Vec<SourceRecord>) -> AttemptResult {
+        for record in records {
+            self.bytes += record.payload_bytes();
+            self.batch.push_back(record);
+            self.advance(session, self.progress.next).await?;
+        }
+        self.commit(session, &[]).await
+    }
+
     pub(super) async fn finish(&mut self, session: &Session<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         // Commit `is_verified` before any offsets. After a crash, the next instance then skips its check of the group's
         // offsets, which an open transaction would block.

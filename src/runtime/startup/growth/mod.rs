@@ -8,6 +8,7 @@ mod copy;
 mod digest;
 mod offsets;
 mod plan;
+mod requests;
 mod rows;
 
 use std::time::Duration;
@@ -112,6 +113,12 @@ impl StateMove<'_> {
         for store in &mut plan.stores {
             report.push(store.check_rows(&mut self.session).await?);
         }
+        for (topic, requests) in std::mem::take(&mut plan.resent) {
+            report.push(format!(
+                "{} waiting requests are written to {topic} again",
+                requests.len()
+            ));
+        }
         let report = report.join("; ");
         if config.move_dry_run {
             return Err(match self.not_ready.take() {
@@ -150,7 +157,18 @@ impl StateMove<'_> {
                 .await;
         }
         // Plan again, to learn the IDs of the new topics and to detect whether the old application ran meanwhile.
-        let current = self.plan().await?;
+        let mut current = self.plan().await?;
+        for (topic, requests) in std::mem::take(&mut current.resent) {
+            tracing::info!(
+                topic,
+                count = requests.len(),
+                "sending the waiting requests to their new partitions"
+            );
+            Writer::claim(self, &current, &topic)
+                .await?
+                .append(&self.session, requests)
+                .await?;
+        }
         let Some(first) = current.offsets.first() else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::{
     StateMove,
-    plan::{Inventory, lineage},
+    plan::{Inventory, Resent, lineage},
     rejection,
     rows::Store,
 };
@@ -27,13 +27,15 @@ const DRAIN_ADVICE: &str =
 const REPAIR_ADVICE: &str = "run the old application, which repairs or explains this; see docs/cluster-events.md";
 
 impl StateMove<'_> {
-    /// Returns the first offsets of the new tasks of a sub-topology.
+    /// Returns the first offsets of the new tasks of a sub-topology. Adds to `resent` the topics whose waiting requests
+    /// must be sent again, which these offsets skip.
     pub(super) async fn offsets(
         &mut self,
         old: &Inventory,
         part: &Subtopology,
         growth: Growth,
         stores: &[Store],
+        resent: &mut Resent,
     ) -> AttemptResult<Vec<OffsetToCommit>> {
         let id = &self.session.config.application_id;
         let names = |topic: &TopicRef| [topic.full_name(self.from), topic.full_name(id)];
@@ -50,9 +52,8 @@ impl StateMove<'_> {
             partitions.try_for_each(|partition| check_logs(old, &partition, is_internal, stores, &ids))?;
             if is_internal {
                 self.check_drained(old, name).await?;
-            } else if is_rehashed {
-                self.check_source(old, name, growth, stores.iter().any(|store| store.plan.is_shared))
-                    .await?;
+            } else if is_rehashed && self.check_source(old, name, growth, stores).await? {
+                resent.insert(name.clone(), self.waiting_requests(old, name).await?);
             }
         }
         let emitting = stores.iter().filter(|store| store.plan.has_emit_position);
@@ -81,16 +82,12 @@ impl StateMove<'_> {
             }
             for [old_name, name] in inputs.iter().filter(|[_, name]| n < old.new_count(name)) {
                 let partition = TopicPartition::new(&**name, n);
-                let first = old.bounds.get(&partition).map_or(0, |range| range.start);
-                let offset = old
-                    .committed
-                    .get(&partition)
-                    .map_or(first, |committed| committed.offset);
+                let (offset, leader_epoch) = start_of(old, &partition, resent.contains_key(name));
                 let lineage = Lineage {
                     cluster,
                     generation: self.session.timer.now().wall_ms,
                     logs: vec![LogPosition::new(name, ids.get(name), offset)],
-                    leader_epoch: old.committed.get(&partition).and_then(|o| lineage(o)?.leader_epoch),
+                    leader_epoch,
                 };
                 let metadata = succession.metadata(old_name, lineage, &emitting).map_err(reject)?;
                 // Commit no offset for a source that the old application never read, so that its reset policy applies.
@@ -114,8 +111,15 @@ impl StateMove<'_> {
     }
 
     /// Checks that each unprocessed source record is already in the new partition of its key, because records cannot
-    /// move within a source topic.
-    async fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> AttemptResult {
+    /// move within a source topic. Only requests can be sent again: returns whether that is needed.
+    async fn check_source(
+        &mut self,
+        old: &Inventory,
+        topic: &str,
+        growth: Growth,
+        stores: &[Store],
+    ) -> AttemptResult<bool> {
+        let samples = stores.iter().any(|store| store.plan.is_shared);
         let next = |partition| old.committed.get(partition).map_or(0, |o: &OffsetToCommit| o.offset);
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
         let sample = if samples { SAMPLE_RECORDS } else { 0 };
@@ -148,13 +152,25 @@ impl StateMove<'_> {
             ));
         }
         match unread {
-            0 => Ok(()),
+            0 => Ok(false),
+            _ if self.topology.reads_requests(topic) => Ok(true),
             _ => Err(rejection(
                 format!("{topic} has {unread} unprocessed records in their old partitions"),
                 "let the old application process them through a repartition topic with the old count, as in \
                  docs/errors.md#added-partitions, and then move with a higher count for that topic",
             )),
         }
+    }
+}
+
+/// Returns the first offset of a new task, with the leader epoch of the record before it.
+fn start_of(old: &Inventory, partition: &TopicPartition, is_resent: bool) -> (i64, Option<i32>) {
+    let all = old.bounds.get(partition).cloned().unwrap_or_default();
+    match old.committed.get(partition) {
+        // If retention has passed the offset, the task must still find that out.
+        next if is_resent && next.is_none_or(|next| next.offset >= all.start) => (all.end, None),
+        Some(next) => (next.offset, lineage(next).and_then(|lineage| lineage.leader_epoch)),
+        None => (all.start, None),
     }
 }
 

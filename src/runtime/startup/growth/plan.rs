@@ -20,16 +20,21 @@ use crate::{
             manifests::{StoredManifest, create_topic},
             positions::create_positions_topic,
             retry::{AttemptResult, Failure, pending},
+            writer::SourceRecord,
         },
         shared::topology::describe,
         startup::session::{Bounds, Offsets, count_in},
     },
-    task::Lineage,
+    task::{Lineage, order::HistoryPhase},
 };
 
 const SAME_VERSION_ADVICE: &str = "run this version under the old application ID first, with the old partition counts";
 
+/// The requests to send again, by topic.
+pub(super) type Resent = BTreeMap<String, Vec<SourceRecord>>;
+
 pub(super) struct Plan {
+    pub(super) resent: Resent,
     topics: Vec<TopicInfo>,
     pub(super) stores: Vec<Store>,
     pub(super) offsets: Vec<OffsetToCommit>,
@@ -72,7 +77,7 @@ impl StateMove<'_> {
         let (config, topology) = (self.session.config, self.topology);
         self.check_versions().await?;
         let (old, description) = (self.fetch_inventory()?, describe(topology, config));
-        let growths = self.growths(&old)?;
+        let (growths, mut resent) = (self.growths(&old)?, Resent::new());
         let (mut topics, mut stores, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
         for (n, part) in topology.subtopologies().iter().enumerate() {
             topics.extend(description.subtopologies[n].internal_topics().map(|topic| TopicInfo {
@@ -80,7 +85,7 @@ impl StateMove<'_> {
                 ..topic.clone()
             }));
             let mut own = self.stores(part, &growths)?;
-            offsets.extend(self.offsets(&old, part, growths[n], &own).await?);
+            offsets.extend(self.offsets(&old, part, growths[n], &own, &mut resent).await?);
             stores.append(&mut own);
         }
         let changelogs: BTreeSet<&str> = stores.iter().map(|store| &*store.source).collect();
@@ -92,6 +97,7 @@ impl StateMove<'_> {
             .map(|topic| format!("{} {},", topic.name, topic.partitions));
         let fingerprint = hash64(&ends.chain(positions).chain(counts).collect::<String>());
         Ok(Plan {
+            resent,
             topics,
             stores,
             offsets,
@@ -116,10 +122,16 @@ impl StateMove<'_> {
             ));
         }
         if !own.history.is_empty() {
-            let remedy = "complete the warm start, and first deploy a version without history_before";
+            let remedy = "complete the warm start, and remove history_before from the new application";
             return Err(rejection("a warm start would load its history again", remedy));
         }
-        match self.session.manifest(from).await? {
+        let mut stored = self.session.manifest(from).await?;
+        if let StoredManifest::Manifest(old) = &mut stored
+            && !std::mem::take(&mut old.history).is_empty()
+        {
+            self.check_warm_start()?;
+        }
+        match stored {
             StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(()),
             StoredManifest::Manifest(old) => {
                 let changes: String = compare(&old, &own)
@@ -140,6 +152,21 @@ impl StateMove<'_> {
             StoredManifest::Forbidden => Err(rejection(
                 format!("the manifest of {from} may not be read"),
                 "grant READ on the topics and the group of the old application",
+            )),
+        }
+    }
+
+    /// Checks that the old application no longer depends on its `history_before`.
+    fn check_warm_start(&mut self) -> AttemptResult {
+        let sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
+        let inputs = BTreeSet::from_iter(sources.map(|topic| topic.full_name(self.from)));
+        let committed = self.session.committed(self.from)?;
+        let mut own = committed.values().filter(|o| inputs.contains(&*o.partition.topic));
+        match own.all(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done)) {
+            true => Ok(()),
+            false => Err(rejection(
+                "the warm start is not complete",
+                "run the old application until it is ready",
             )),
         }
     }
