@@ -17,7 +17,7 @@ mod runner;
 mod setup;
 mod sink;
 mod sink_flow;
-mod sink_offset;
+pub(super) mod sink_offset;
 mod source;
 mod transaction;
 mod writers;

@@ -216,6 +216,13 @@ impl ConnectorSetup {
         Vec::from_iter(BTreeSet::from_iter(topics.chain(dead_letters)))
     }
 
+    /// Returns the group of each sink, with the group that it has in another application.
+    pub(crate) fn sink_groups(&self, other: &str) -> impl Iterator<Item = (&str, String)> {
+        self.sinks
+            .iter()
+            .map(move |sink| (&*sink.group, format!("{other}-sink-{}", sink.endpoint.name)))
+    }
+
     pub(crate) fn has_sources(&self) -> bool {
         !self.sources.is_empty()
     }

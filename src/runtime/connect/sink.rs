@@ -12,7 +12,7 @@ use super::{
     retry::{Retry, adapter_error, adapter_failure, report},
     runner::{Context, StepArgs, Worker},
     sink_flow::{BATCH_RECORDS, FlowControl},
-    sink_offset::{SinkOffset, is_of_another_target, topic_id},
+    sink_offset::{SinkOffset, first_group, is_of_another_target, topic_id, with_first_group},
     writers::{self, FromWriter, MAY_LACK_RECORDS, WriterPool},
 };
 use crate::{
@@ -74,6 +74,7 @@ pub(super) struct SinkWorker {
     stage: Stage,
     retry: Retry,
     offset: Option<SinkOffset>,
+    first_group: Option<String>,
     /// The offset that was last sent in a commit request. `None` if that request failed.
     committed: Option<i64>,
     commit: Option<RequestId>,
@@ -94,6 +95,7 @@ impl SinkWorker {
             stage: Stage::Backoff,
             retry: Retry::default(),
             offset: None,
+            first_group: None,
             committed: None,
             commit: None,
             commit_sent_at: Duration::ZERO,
@@ -163,8 +165,16 @@ impl SinkWorker {
         self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
         let lag = end - self.offset.as_ref().map_or(first, |offset| offset.next);
         self.status.update(|status| status.lag = u64::try_from(lag).ok());
+        self.first_group = committed
+            .and_then(first_group)
+            .map(str::to_owned)
+            .or(self.first_group.take());
         let partition = SinkPartition {
-            name: format!("{}-{}", self.plan.group, self.partition.partition),
+            name: format!(
+                "{}-{}",
+                self.first_group.as_ref().unwrap_or(&self.plan.group),
+                self.partition.partition
+            ),
             topic: endpoint.topic.clone(),
             topic_id: topic_id.clone(),
             partition: self.partition.partition,
@@ -321,9 +331,10 @@ impl SinkWorker {
         };
         if self.commit.is_none() && now >= due {
             (self.committed, self.commit_sent_at) = (Some(offset.next), now);
+            let offset = offset.to_commit(&self.partition, &self.plan.endpoint.description);
             self.commit = Some(cx.group.send(GroupRequest::CommitOffsets {
                 identity: GroupIdentity::non_member(&self.plan.group),
-                offsets: vec![offset.to_commit(&self.partition, &self.plan.endpoint.description)],
+                offsets: vec![self.first_group.as_deref().into_iter().fold(offset, with_first_group)],
             }));
         }
         Ok(match self.commit {

@@ -29,27 +29,37 @@ fn target_id(description: &str) -> String {
 
 /// Returns whether an offset was committed for a target with another description. Older versions stored none.
 pub(super) fn is_of_another_target(committed: &OffsetToCommit, description: &str) -> bool {
-    let stored = committed
+    field(committed, 2).is_some_and(|id| id != target_id(description))
+}
+
+fn field(committed: &OffsetToCommit, index: usize) -> Option<&str> {
+    committed
         .metadata
-        .strip_prefix(PREFIX)
-        .and_then(|fields| fields.split(':').nth(2));
-    stored.is_some_and(|id| id != target_id(description))
+        .strip_prefix(PREFIX)?
+        .split(':')
+        .nth(index)
+        .filter(|text| !text.is_empty())
+}
+
+/// Returns the group that the sink had before the state moved to another application. The target knows it by that name.
+pub(super) fn first_group(committed: &OffsetToCommit) -> Option<&str> {
+    field(committed, 3)
+}
+
+/// Sets the [`first_group`], unless the offset has one.
+pub(in crate::runtime) fn with_first_group(mut offset: OffsetToCommit, group: &str) -> OffsetToCommit {
+    let known = [0, 1, 2]
+        .map(|index| field(&offset, index).unwrap_or_default())
+        .join(":");
+    offset.metadata = format!("{PREFIX}{known}:{}", first_group(&offset).unwrap_or(group));
+    offset
 }
 
 impl SinkOffset {
     pub(super) fn from_committed(committed: &OffsetToCommit) -> Self {
-        let fields = committed
-            .metadata
-            .strip_prefix(PREFIX)
-            .and_then(|rest| rest.split_once(':'));
-        let (topic_id, written) = fields.unwrap_or_default();
         Self {
-            topic_id: topic_id.to_owned(),
-            written: written
-                .split(':')
-                .next()
-                .and_then(|text| text.parse().ok())
-                .unwrap_or(0),
+            topic_id: field(committed, 0).unwrap_or_default().to_owned(),
+            written: field(committed, 1).and_then(|text| text.parse().ok()).unwrap_or(0),
             next: committed.offset,
         }
     }

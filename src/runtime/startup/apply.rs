@@ -104,7 +104,7 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
 
 /// Commits any number of offsets, which brokers reject while the group has members. After a failure, some may be
 /// committed.
-fn commit<'a>(
+pub(super) fn commit<'a>(
     session: &mut Session<'_>,
     group: &str,
     offsets: impl IntoIterator<Item = &'a OffsetToCommit>,

@@ -141,7 +141,7 @@ impl Startup {
 
     async fn move_state(&self, timer: &Timer, admin: &mut dyn Admin, checks_only: bool) -> Result<Option<String>> {
         let session = Session::new(timer, &*self.cluster, admin, &self.config)?;
-        growth::run(session, &self.topology, !self.connectors.is_empty(), checks_only).await
+        growth::run(session, &self.topology, Some(&self.connectors), checks_only).await
     }
 
     /// Inspects the cluster as far as `planner` needs. A rejection counts only if no other instance has deployed meanwhile.

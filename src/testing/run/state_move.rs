@@ -157,7 +157,7 @@ impl Simulation<'_> {
             move || clock.get(),
             async |timer| {
                 let session = Session::new(timer, &cluster, admin.as_mut(), &version.config)?;
-                growth::run(session, &version.topology, false, false).await
+                growth::run(session, &version.topology, None, false).await
             },
         );
         loop {

@@ -20,7 +20,10 @@ use super::session::{Session, poll_to_completion};
 use crate::{
     dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
     error::{Error, ErrorKind, Result},
-    runtime::io::retry::{AttemptResult, Failure},
+    runtime::{
+        connect::ConnectorSetup,
+        io::retry::{AttemptResult, Failure},
+    },
 };
 
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -31,7 +34,7 @@ struct StateMove<'a> {
     topology: &'a Topology,
     /// The ID of the old application.
     from: &'a str,
-    has_connectors: bool,
+    connectors: Option<&'a ConnectorSetup>,
     /// Whether to return before the first write.
     checks_only: bool,
     /// In a dry run, the first error that would disappear if the old application were drained and stopped.
@@ -45,7 +48,7 @@ struct StateMove<'a> {
 pub(crate) async fn run<'a>(
     session: Session<'a>,
     topology: &'a Topology,
-    has_connectors: bool,
+    connectors: Option<&'a ConnectorSetup>,
     checks_only: bool,
 ) -> Result<Option<String>> {
     let (timer, config) = (session.timer, session.config);
@@ -56,7 +59,7 @@ pub(crate) async fn run<'a>(
         session,
         topology,
         from,
-        has_connectors,
+        connectors,
         checks_only,
         not_ready: None,
         has_claimed: false,
@@ -174,6 +177,7 @@ impl StateMove<'_> {
         };
         let mut writer = Writer::claim(self, &current, &first.partition.topic).await?;
         self.check_target(&current, Some(&writer.progress)).await?;
+        self.copy_sink_offsets()?;
         writer.finish(&self.session, &current.offsets).await?;
         tracing::info!(
             from = self.from,

@@ -15,7 +15,10 @@ use crate::{
             growth::{Growth, Obstacle},
         },
     },
-    runtime::{REQUEST_TIMEOUT, io::retry::AttemptResult, restore::identity::TopicIds},
+    runtime::{
+        REQUEST_TIMEOUT, connect::sink_offset::with_first_group, io::retry::AttemptResult, restore::identity::TopicIds,
+        startup::apply::commit,
+    },
     task::{Lineage, LogId, LogPosition, Succession, partition_of},
 };
 
@@ -97,6 +100,18 @@ impl StateMove<'_> {
             }
         }
         Ok(offsets)
+    }
+
+    /// Lets each sink continue where that of the old application has stopped.
+    pub(super) fn copy_sink_offsets(&mut self) -> AttemptResult {
+        let from = self.from;
+        for (group, old) in self.connectors.into_iter().flat_map(|all| all.sink_groups(from)) {
+            let (mut missing, present) = (self.session.committed(&old)?, self.session.committed(group)?);
+            missing.retain(|partition, _| !present.contains_key(partition));
+            let offsets = Vec::from_iter(missing.into_values().map(|offset| with_first_group(offset, &old)));
+            commit(&mut self.session, group, &offsets)?;
+        }
+        Ok(())
     }
 
     async fn check_drained(&mut self, old: &Inventory, topic: &str) -> AttemptResult {

@@ -114,10 +114,10 @@ impl StateMove<'_> {
                 "first deploy a version that names the topics",
             ));
         }
-        if self.has_connectors {
-            let remedy = "keep the partition count, or run the sources and sinks in an application of their own";
+        if self.connectors.is_some_and(|all| all.has_sources()) {
+            let remedy = "keep the partition count, or run the sources in an application of their own";
             return Err(rejection(
-                "the positions of sources and sinks belong to the old application ID",
+                "the positions of sources belong to the old application ID",
                 remedy,
             ));
         }
