@@ -141,8 +141,8 @@ impl Features {
         found.expect("this feature belongs to another `Rolling`")
     }
 
-    /// Returns whether the value covers its whole horizon. A feature that is added to an existing operator is
-    /// incomplete until its horizon starts after the deployment.
+    /// Returns whether the value covers its whole horizon. It does not if the horizon starts before the feature was
+    /// added, or before the input is whole: after retention, a short history, or at the first record of an exact topology.
     #[track_caller]
     pub fn is_complete<T: 'static>(&self, feature: Feature<T>) -> bool {
         self.find(feature).1
