@@ -1,4 +1,5 @@
 //! Code shared by the examples: arguments, cluster setup, logging and random input.
+pub mod files;
 pub mod log;
 pub mod random;
 pub mod setup;

@@ -1,10 +1,8 @@
 //! Rewrites an error of `millstream-files` for the command line, and adds the commands that may avoid it.
+use millstream_examples_common::files::find_column;
 use millstream_files::flags::FileFlags;
 
-use crate::{
-    columns::{find_column, find_date},
-    payments::Layout,
-};
+use crate::{columns::find_date, payments::Layout};
 
 /// Advice that would require a code change, and its replacement.
 const REWORDINGS: [(&str, &str); 6] = [

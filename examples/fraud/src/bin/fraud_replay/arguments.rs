@@ -1,7 +1,8 @@
 //! The command line, and the files that it names.
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Parser;
+use millstream_examples_common::files::check_output;
 use millstream_files::{FileInput, FileOutput, flags::FileFlags};
 use serde::de::DeserializeOwned;
 
@@ -29,25 +30,8 @@ impl Arguments {
     }
 
     pub(crate) fn alert_file(&self) -> Result<Option<FileOutput<Verdict>>, String> {
-        match &self.output {
-            Some(path) if self.may_read(path) => Err(format!(
-                "{} may be part of the input; give `--output` another file, or another directory",
-                path.display()
-            )),
-            Some(path) => Ok(Some(FileOutput::create(path).key_column("card").time_column("time"))),
-            None => Ok(None),
-        }
-    }
-
-    /// A pattern is assumed to match every existing file below its fixed part.
-    fn may_read(&self, path: &Path) -> bool {
-        let is_fixed = |part: &&Path| part.exists() || !part.to_string_lossy().contains(['*', '?', '[']);
-        let root = self
-            .file
-            .ancestors()
-            .find(is_fixed)
-            .and_then(|part| Path::new(".").join(part).canonicalize().ok());
-        root.zip(path.canonicalize().ok())
-            .is_some_and(|(root, path)| path.starts_with(root))
+        let Some(path) = &self.output else { return Ok(None) };
+        check_output(&self.file, path)?;
+        Ok(Some(FileOutput::create(path).key_column("card").time_column("time")))
     }
 }

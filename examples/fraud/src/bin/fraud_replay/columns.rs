@@ -2,26 +2,9 @@
 use std::fmt;
 
 use clap::Args;
+use millstream_examples_common::files::{TIME, find_column, matches_candidate};
 
-// Each list is in order of preference. A header name is converted to lower case and stripped of punctuation before it
-// is compared. It may also start with one of `PREFIXES`, so `TX_AMOUNT` matches `amount`.
-const TIME: &[&str] = &[
-    "timestamp",
-    "datetime",
-    "transdatetranstime",
-    "time",
-    "createdat",
-    "at",
-    "ts",
-    "unixtime",
-    "date",
-    "created",
-    "createdutc",
-    "createddateutc",
-    "invoicedate",
-    "transactiondt",
-    "step",
-];
+// Each list is in order of preference.
 const CARD: &[&str] = &[
     "card",
     "cardid",
@@ -59,7 +42,6 @@ const LABEL: &[&str] = &[
     "class",
     "chargeback",
 ];
-const PREFIXES: [&str; 7] = ["", "tx", "txn", "trans", "transaction", "payment", "event"];
 
 #[derive(Args, Default)]
 pub(crate) struct Columns {
@@ -138,12 +120,6 @@ impl Columns {
     }
 }
 
-fn matches_candidate(name: &str, candidates: &[&str]) -> bool {
-    let name = name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
-    let mut prefixes = candidates.iter().filter_map(|candidate| name.strip_suffix(candidate));
-    prefixes.any(|prefix| PREFIXES.contains(&prefix))
-}
-
 /// Returns the columns that can complete a time of day.
 pub(crate) fn find_date(names: &[String]) -> Vec<String> {
     let all = |parts: &[&str]| {
@@ -156,11 +132,6 @@ pub(crate) fn find_date(names: &[String]) -> Vec<String> {
         .or_else(|| all(&["invoicedate"]))
         .or_else(|| all(&["year", "month", "day"]))
         .unwrap_or_default()
-}
-
-pub(crate) fn find_column(names: &[String], candidates: &[&str]) -> Option<String> {
-    let find = |candidate: &&str| names.iter().find(|name| matches_candidate(name, &[candidate]));
-    candidates.iter().find_map(find).cloned()
 }
 
 impl fmt::Display for ChosenColumns {
