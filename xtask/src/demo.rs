@@ -18,7 +18,7 @@ pub(crate) struct Options {
     store: Store,
     /// Passed on to the example; see `cargo xtask demo -- --help`. `--state-dir` implies `--store rocksdb`, and
     /// `--http PORT` adds the web UI. In memory, the fraud example defaults to 20,000 payments. If the first
-    /// argument is a CSV, JSON Lines or Parquet file of payments, it is replayed instead.
+    /// argument is a CSV, JSON Lines or Parquet file of payments or clicks, it is replayed instead.
     #[arg(last = true)]
     arguments: Vec<String>,
 }
@@ -65,13 +65,14 @@ fn has_argument(arguments: &[&str], name: &str) -> bool {
 
 pub(crate) fn run(options: &Options) -> Result {
     let (store, arguments) = split_store_option(options.store, &options.arguments)?;
-    if let Some(file) = arguments.first().filter(|first| !first.starts_with('-')) {
+    let file = arguments.first().filter(|first| !first.starts_with('-'));
+    let has_compiler = || run::output(Command::new("cc").arg("--version")).is_ok();
+    if let Some(file) = file.filter(|_| options.app != App::Recommendations) {
         if (options.app, store) != (App::Fraud, Store::Memory) {
             return Err(format!(
-                "only the fraud example reads a file such as `{file}`, and with its state in memory"
+                "only the recommender, and the fraud example with its state in memory, read a file such as `{file}`"
             ));
         }
-        let has_compiler = || run::output(Command::new("cc").arg("--version")).is_ok();
         let mut replay = lean::program(lean::DEMO, "fraud_replay", &[feature_for(file, has_compiler)]);
         return run::run(replay.args(arguments));
     }
@@ -82,6 +83,14 @@ pub(crate) fn run(options: &Options) -> Result {
         let mut features = Vec::new();
         features.extend(has_argument(&arguments, HTTP).then_some("http"));
         features.extend((options.app == App::Decisions).then_some("schemas"));
+        let files = file
+            .into_iter()
+            .chain(arguments.iter().filter(|argument| argument.ends_with(".parquet")));
+        features.extend(
+            files
+                .map(|file| feature_for(file, has_compiler))
+                .find(|feature| *feature != "files"),
+        );
         let mut demo = match options.app {
             App::Fraud => lean::program(lean::DEMO, "fraud_demo", &features),
             app => lean::program("millstream-examples", app.program(), &features),

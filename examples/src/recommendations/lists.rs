@@ -1,4 +1,4 @@
-//! The recommendation logic. An item's "neighbours" are the items that users viewed in the same visit (session window).
+//! The recommendation logic of the Kafka Streams-compatible topologies, and the hit rate that all topologies report.
 use std::collections::BTreeMap;
 
 use super::model::{Entry, List, Neighbours, Quality, Suggestion, Trending, Visit};
@@ -18,7 +18,7 @@ const MAX_SEEN: usize = 100;
 /// On each click, the scores in the user's list are multiplied by this factor.
 const DECAY: f64 = 0.8;
 /// A click counts as predicted if its item is among this many top entries of a list.
-const EVALUATED_TOP_K: usize = 10;
+pub(super) const EVALUATED_TOP_K: usize = 10;
 
 impl Visit {
     /// Adds a click.

@@ -6,26 +6,36 @@
 //! | `trending` | `all` | [`Trending`]: the ten most clicked items of the last hour |
 //! | `quality` (out) | `all` | [`Quality`]: how often the next click was on the list |
 //!
-//! Clicks are grouped into visits (session windows). Items of the same visit are [`NEIGHBOURS`]. Each click adds the
-//! item's neighbours to the user's list in the table [`LISTS`]. With `--http 8080`, any instance returns a list at
-//! `http://127.0.0.1:8080/tables/lists/person-00007`. Lists and neighbours expire after 30 days without a click.
+//! [`recommend`] learns which items are [`NEIGHBOURS`], and gives each click a list. The key of a click is its *visit*:
+//! a session or a person. With `--http 8080`, any instance returns the latest list of a visit at
+//! `http://127.0.0.1:8080/tables/lists/person-00007`. Given a file of clicks, the program back-tests the lists.
+mod algorithm;
+mod back_test;
+mod click_file;
+mod compatible;
 mod generator;
+mod item;
 mod legacy;
 mod lists;
 mod model;
 mod program;
+mod reports;
 mod topology;
 
+pub use algorithm::{Context, Counts, Options, Recommended, Seen};
+pub use click_file::FileArguments;
+pub use compatible::topology;
 pub use generator::Generator;
+pub use item::Item;
 pub use model::{Click, Entry, List, Neighbours, Quality, Trending, Visit};
 pub use program::{Arguments, run};
-pub use topology::{exact_topology, topology};
+pub use topology::{exact_topology, recommend};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "recommendations";
 /// The topic of clicks.
 pub const CLICKS: &str = "clicks";
-/// The topic of the most clicked items.
+/// The topic of the most clicked items of the last hour, and the table of those of the last day.
 pub const TRENDING: &str = "trending";
 /// The topic of hit rates.
 pub const QUALITY: &str = "quality";
@@ -35,3 +45,7 @@ pub const NEIGHBOURS: &str = "neighbours";
 pub const LISTS: &str = "lists";
 /// The key of global aggregates.
 pub const ALL: &str = "all";
+/// The table of the last items of each visit.
+pub const SEEN: &str = "seen";
+/// The state of a visit expires after this many days without a click.
+const IDLE_DAYS: u64 = 30;

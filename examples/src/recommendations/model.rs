@@ -42,7 +42,7 @@ pub struct Entry {
     pub item: String,
     /// Higher scores rank first.
     pub score: f64,
-    /// The clicked item that led to this entry.
+    /// The clicked item that led to this entry. It is empty for a trending item.
     pub because: String,
 }
 

@@ -1,16 +1,22 @@
-//! Runs the application on generated clicks and prints the hit rate as it changes.
+//! Runs the application on generated clicks and prints the hit rate as it changes, or starts it from a file.
 use std::fmt;
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
 use millstream::cluster::StartOffset;
 use millstream::prelude::*;
+use millstream_examples_common::files::check_output;
 
+use super::click_file::{ClickFile, FileArguments};
 use super::generator::{CLICK_INTERVAL_MS, Generator};
 use super::model::{Click, Quality};
-use super::{APPLICATION, CLICKS, QUALITY, TRENDING, exact_topology, legacy, topology};
+use super::topology::service;
+use super::{APPLICATION, CLICKS, Options, QUALITY, TRENDING, back_test, legacy, topology};
 use crate::BoxError;
-use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
+use crate::setup::{
+    CommonArguments, Extension, PARTITIONS, StateDir, can_order, connect, finish, serve, serve_with, start,
+};
 
 /// The timeout for processing one batch of generated clicks.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,6 +37,12 @@ pub struct Arguments {
     /// The seed of the generated input.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// What the lists contain.
+    #[command(flatten)]
+    pub options: Options,
+    /// A file of clicks instead of generated ones.
+    #[command(flatten)]
+    pub input: FileArguments,
 }
 
 /// Runs the application until all generated input is processed. If no input is generated, it runs until it is stopped.
@@ -38,18 +50,25 @@ pub struct Arguments {
 /// # Errors
 /// Fails if the application stops with an error.
 pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
+    if let Some(path) = &arguments.input.file {
+        return run_on_file(path, arguments).await.map(|()| Quality::default());
+    }
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
     let mut quality_reader = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
     let ordered = can_order(&*cluster, APPLICATION, &format!("{}-repartition", super::LISTS))?;
-    let topology = if !ordered {
-        legacy::topology()?
-    } else if arguments.common.runs_exact(&*cluster, APPLICATION)? {
-        exact_topology()?
-    } else {
+    let topology = if ordered && arguments.common.runs_exact(&*cluster, APPLICATION)? {
+        service(Consumed::topic(CLICKS), arguments.options)?
+    } else if arguments.options.revisits {
+        return Err(
+            "`--revisits` needs the exact topology; remove `--at-least-once`, and reset any earlier state".into(),
+        );
+    } else if ordered {
         topology()?
+    } else {
+        legacy::topology()?
     };
     if !arguments.common.generates() {
         serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
@@ -85,6 +104,37 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     ));
     finish(app, &arguments.common).await?;
     Ok(quality)
+}
+
+async fn run_on_file(path: &Path, arguments: &Arguments) -> Result<(), BoxError> {
+    let Arguments {
+        common, options, input, ..
+    } = arguments;
+    input.output.iter().try_for_each(|output| check_output(path, output))?;
+    let file = ClickFile::read(path, input)?;
+    back_test::run(&file, input, *options, common.threads)?;
+    #[cfg(feature = "http")]
+    let port = common.http;
+    #[cfg(not(feature = "http"))]
+    let port = None::<u16>;
+    match port {
+        Some(port) => print_line(&format!(
+            "\nloading the clicks; once /ready responds with 200, see http://127.0.0.1:{port}/tables/lists/VISIT"
+        )),
+        None if common.bootstrap.is_none() => return Ok(()),
+        None => {}
+    }
+    let cluster = connect(common)?;
+    cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;
+    let cut_over_ms = file.clicks.last().map_or(0, |(.., time)| time + 1);
+    let topology = service(Consumed::topic(CLICKS).history_before(cut_over_ms), *options)?;
+    serve_with(APPLICATION, topology, &cluster, common, &StateDir::of(common)?, &file).await
+}
+
+impl Extension for ClickFile {
+    fn settings(&self, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
+        builder.history(CLICKS, self.input())
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "it is the program's output")]

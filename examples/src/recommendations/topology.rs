@@ -1,150 +1,66 @@
-//! The topology. It groups clicks into visits (sessions) and counts which items share a visit ("neighbours"). It adds
-//! the neighbours of each clicked item to the user's list, and measures how often the lists predict a click.
+//! The recommender. It learns from each click which items are seen together, and gives each click a list.
 use millstream::prelude::*;
 
-use super::lists::{evaluate_against_trending, evaluate_click};
-use super::model::{Click, List, Neighbours, Quality, Suggestion, Trending, Visit};
-use super::{ALL, CLICKS, LISTS, NEIGHBOURS, QUALITY, TRENDING};
+use super::algorithm::{LENGTH, Options, Recommended, Seen};
+use super::item::{Item, ItemSerde};
+use super::{ALL, CLICKS, Click, IDLE_DAYS, NEIGHBOURS, SEEN, TRENDING, reports};
 
-/// The state of a person or an item expires after this many days without a click.
-const IDLE_DAYS: u64 = 30;
+/// Returns a list for each click. Only the visits for which `teaches` is true change the neighbours and trending items.
+pub fn recommend(
+    builder: &StreamsBuilder,
+    clicks: &KStream<String, Click>,
+    options: Options,
+    teaches: impl Fn(&str) -> bool + Clone + Send + Sync + 'static,
+) -> KStream<String, Recommended> {
+    builder.default_serde(ItemSerde);
+    let is_counted = teaches.clone();
 
-/// Reads clicks, and writes lists to the table [`LISTS`] and hit rates to the topic [`QUALITY`].
+    // 1. Keep the last items of each visit.
+    let store = Materialized::named(SEEN).ttl(days(IDLE_DAYS));
+    let visits = clicks
+        .group_by_key()
+        .aggregate_with(Seen::default, |_, click, seen| seen.click(&click.item), store)
+        .to_stream()
+        .filter_map_values(Option::clone);
+
+    // 2. Pair a new item with the previous ones.
+    let pairs = visits
+        .filter(move |visit, _| teaches(visit))
+        .flat_map(|_, seen| seen.pairs());
+
+    // 3. Keep the most frequent neighbours of each item, and the most clicked items of the last day.
+    let top = Top::named(NEIGHBOURS, LENGTH).ttl(days(365));
+    let neighbours = pairs.group_by_key().top_values(top, |other| (other.clone(), 1_i64));
+    let top = Top::named(TRENDING, 2 * LENGTH).horizon(days(1));
+    let trending = clicks
+        .filter(move |visit, _| is_counted(visit))
+        .group_by(|_, _| ALL.to_owned())
+        .top_values(top, |click| (Item(click.item.clone()), 1_i64));
+
+    // 4. Sum the neighbours of the newest items, and fill a short list with trending items.
+    let fallback = Joined::named("fallback").own_updates(OwnUpdates::Included);
+    let seeds = Joined::named("seeds").own_updates(OwnUpdates::Included);
+    visits
+        .join_many(fallback, &trending, |_, _| [ALL.to_owned()], Seen::with_trending)
+        .join_many(
+            seeds,
+            &neighbours,
+            |_, visit| visit.seeds(),
+            move |visit, rows| visit.rank(rows, options),
+        )
+}
+
+/// Reads clicks, and writes lists to the table [`LISTS`](super::LISTS) and hit rates to [`QUALITY`](super::QUALITY).
 ///
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
 pub fn exact_topology() -> Result<Topology, BuildError> {
+    service(Consumed::topic(CLICKS), Options::default())
+}
+
+pub(super) fn service(clicks: Consumed<String, Click>, options: Options) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::exact();
-    let clicks = builder.stream::<String, Click>(CLICKS);
-    let (clicks_to_evaluate, lists) = build_lists(&clicks);
-    let trending = trending_items(&clicks);
-    trending.to(TRENDING);
-    // Unlike a global table, this one gives each click the ranking of its own time.
-    let trending = trending.to_table_opt_with(Materialized::named("trending-items"));
-
-    clicks_to_evaluate
-        .left_join(&lists, evaluate)
-        .select_key(|_, _| ALL.to_owned())
-        .repartition_with(Repartitioned::named("evaluated").with(StringSerde, json::<(String, Quality)>()))
-        .left_join(&trending, |(item, quality), trending| {
-            evaluate_against_trending(item, *quality, trending)
-        })
-        .group_by_key()
-        .reduce_with(|all, one| all.merge(one), "hit-rates")
-        .to_stream()
-        .to(QUALITY);
+    let clicks = builder.stream(clicks);
+    reports::publish(&clicks, &recommend(&builder, &clicks, options, |_| true));
     builder.build()
-}
-
-/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
-///
-/// # Errors
-/// Fails only if the topology is edited incorrectly.
-pub fn topology() -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
-    builder.event_time(EventTime::ordered());
-    let clicks = builder.stream::<String, Click>(CLICKS);
-    let (clicks_to_evaluate, lists) = build_lists(&clicks);
-    trending_items(&clicks).to(TRENDING);
-    let trending = builder.global_table::<String, Trending>(TRENDING);
-
-    clicks_to_evaluate
-        .left_join(&lists, evaluate)
-        .left_join_global(
-            &trending,
-            |_, _| ALL.to_owned(),
-            |(item, quality), trending| evaluate_against_trending(item, *quality, trending),
-        )
-        .group_by(|_, _| ALL.to_owned())
-        .reduce(|all, one| all.merge(one))
-        .to_stream()
-        .to(QUALITY);
-    builder.build()
-}
-
-fn evaluate(click: &Click, list: Option<&List>) -> (String, Quality) {
-    (click.item.clone(), evaluate_click(&click.item, list))
-}
-
-/// Returns the clicks to evaluate, and the list of each user.
-fn build_lists(clicks: &KStream<String, Click>) -> (KStream<String, Click>, KTable<String, List>) {
-    // A click is evaluated against the user's list as of the click's timestamp, so the click must wait for earlier list
-    // updates. The input topic cannot wait for them, because the updates are computed from that same topic. Therefore a
-    // copy of each click waits in a repartition topic. The copy is declared first, so that a click is evaluated before
-    // it updates the list.
-    let clicks_to_evaluate = clicks.repartition_with(Repartitioned::named("judged"));
-
-    // A visit is emitted only when its session closes, so that each pair of its items is counted only once.
-    let visits = clicks
-        .group_by_key()
-        .windowed_by(SessionWindows::of(minutes(30)).grace(minutes(1)))
-        .emit(EmitStrategy::OnWindowClose)
-        .aggregate_with(
-            Visit::default,
-            |_, click, visit| visit.add_click(&click.item),
-            |_, earlier, later| earlier.merge(&later),
-            // A session closes only when a later click arrives, so the retention must exceed any gap between clicks.
-            Materialized::named("visits").retention(days(1)),
-        );
-    let neighbours = visits
-        .to_stream()
-        .flat_map(|_, visit| visit.as_ref().map(Visit::co_viewed_by_item).unwrap_or_default())
-        .group_by_key()
-        .aggregate_with(
-            Neighbours::default,
-            |_, visit, neighbours| neighbours.add_visit(visit),
-            Materialized::named(NEIGHBOURS).ttl(days(IDLE_DAYS)),
-        );
-
-    // Repartition the click by item to look up its neighbours, and then by user again.
-    let lists = clicks
-        .map(|person, click| (click.item.clone(), person.clone()))
-        .left_join_with(
-            &neighbours,
-            |item, person, neighbours| Suggestion {
-                person: person.clone(),
-                because: item.clone(),
-                items: neighbours.map(Neighbours::most_frequent).unwrap_or_default(),
-            },
-            Joined::new(),
-        )
-        .group_by(|_, suggestion| suggestion.person.clone())
-        .aggregate_with(
-            List::default,
-            |_, suggestion, list| list.add_suggestion(suggestion),
-            Materialized::named(LISTS).ttl(days(IDLE_DAYS)),
-        );
-    (clicks_to_evaluate, lists)
-}
-
-/// Ranks items by their click count in the hour before their latest click. An item expires after an idle hour.
-fn trending_items(clicks: &KStream<String, Click>) -> KStream<String, Option<Trending>> {
-    let mut features = Rolling::<Click>::named("item-clicks");
-    let [last_hour] = features.count("clicks", [hours(1)]);
-    clicks
-        .group_by(|_, click| click.item.clone())
-        .rolling(features, move |_, recent| recent[last_hour])
-        .to_table_with(Materialized::named("popularity").ttl(hours(1)))
-        .top_n("top-items", 10, |_, _| ALL.to_owned(), |clicks| *clicks)
-        .to_stream()
-        .process_values(|| WithHour)
-}
-
-type Ranking = Option<Vec<(String, i64)>>;
-
-/// Converts a `Ranking` to `Trending`, whose `hour` starts one hour before the record's timestamp.
-struct WithHour;
-
-impl FixedKeyProcessor<String, Ranking, Option<Trending>> for WithHour {
-    fn process(
-        &mut self,
-        context: &FixedKeyContext<'_, '_, String, Option<Trending>>,
-        record: FixedKeyRecord<'_, String, Ranking>,
-    ) -> Result<(), BoxError> {
-        let trending = record.value().as_ref().map(|items| Trending {
-            hour: record.timestamp() - 3_600_000,
-            times: items.iter().map(|(item, n)| (item.clone(), n.unsigned_abs())).collect(),
-        });
-        Ok(context.forward(record.with_value(&trending))?)
-    }
 }
