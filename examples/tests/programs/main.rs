@@ -8,6 +8,7 @@ mod fraud_simulated;
 mod fraud_topology;
 mod payment_alerts;
 mod recommendations;
+mod recommendations_on_files;
 #[cfg(feature = "schemas")]
 mod scoring;
 mod state_size;

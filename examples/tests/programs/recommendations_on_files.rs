@@ -1,0 +1,145 @@
+//! The recommender on a file of clicks: its back-test, and the warm start and the queries of `docs/recommendations.md`.
+use std::{path::Path, process::Command};
+
+use millstream::prelude::*;
+use millstream_examples::recommendations::{CLICKS, Click, Options, recommend};
+
+/// The last two rows are not in time order.
+const FILE: &str = "SessionId,Product ID,event_time,part
+a,10,1700000001,train
+a,5,1700000002,train
+b,9,1700000003,valid
+b,5,1700000004,valid
+c,7,1700000005,train
+c,,1700000006,train
+d,10,1700000008,test
+d,5,1700000007,test
+";
+
+/// Runs the program on `FILE`, and returns what it prints.
+fn demo(directory: &Path, flags: &[&str]) -> Result<String, BoxError> {
+    std::fs::write(directory.join("clicks.csv"), FILE)?;
+    let mut program = Command::new(env!("CARGO_BIN_EXE_recommendations"));
+    let output = program.current_dir(directory).arg("clicks.csv").args(flags).output()?;
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout)?),
+        false => Err(String::from_utf8(output.stderr)?.into()),
+    }
+}
+
+#[test]
+fn the_back_test_scores_and_writes_every_list() -> Result<(), BoxError> {
+    let directory = tempfile::tempdir()?;
+    for (flags, last_lists, mrr) in [
+        (&["--no-fallback"][..], [r#"["9","10"]"#, r#"["9"]"#], "0.5000"),
+        (&[], [r#"["9","10","7"]"#, r#"["9","7"]"#], "0.5000"),
+        (
+            &["--revisits", "--train-only"],
+            [r#"["10","7"]"#, r#"["5","7"]"#],
+            "1.0000",
+        ),
+    ] {
+        let report = demo(directory.path(), &[flags, &["--output", "lists.jsonl"]].concat())?;
+        let scores = format!("1 lists were followed by another click\nrecommended  hit rate@20 1.0000   MRR@20 {mrr}");
+        assert!(
+            report.contains("7, and 1 skipped") && report.contains(&scores),
+            "{report}"
+        );
+        let rows = std::fs::read_to_string(directory.path().join("lists.jsonl"))?;
+        let rows: Vec<serde_json::Value> = rows.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+        assert_eq!(
+            Vec::from_iter(rows[5..].iter().map(|row| row["items"].to_string())),
+            last_lists
+        );
+        assert_eq!(rows[6]["time"], "2023-11-14T22:13:28.000Z");
+    }
+    for (flags, advice) in [
+        (&["--output", "clicks.csv"][..], "may be part of the input"),
+        (
+            &["--part", "SessionId", "--train-only"],
+            "no visit is in the part `train`",
+        ),
+        (
+            &["--header-line", "1", "--column-names", "user,what,time,"],
+            "add `--item COLUMN`",
+        ),
+    ] {
+        let error = demo(directory.path(), flags).err().ok_or(advice)?.to_string();
+        assert!(error.contains(advice), "{error}");
+    }
+    Ok(())
+}
+
+#[cfg(feature = "http")]
+mod chapter {
+    use millstream_examples::recommendations::{ALL, Counts, List, NEIGHBOURS, SEEN, Seen, TRENDING};
+    use millstream_files::FileInput;
+
+    use super::*;
+
+    async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64) -> Result<KafkaStreams, BoxError> {
+        let builder = StreamsBuilder::exact();
+        let clicks = builder.stream(Consumed::topic(CLICKS).history_before(cut_over_ms));
+        recommend(&builder, &clicks, Options::default(), |_| true).to("lists");
+
+        let file = FileInput::<Click>::open(data.join("clicks.csv"));
+        let app = KafkaStreams::builder("shop")
+            .state_dir(data.join("state"))
+            .history(CLICKS, file.key_column("session").time_column("time").sort())
+            .start_on(cluster, builder.build()?)
+            .await?;
+        app.until_ready(minutes(10)).await?;
+        Ok(app)
+    }
+
+    async fn list_of(app: &millstream::StreamsHandle, visit: &str) -> Result<List, BoxError> {
+        let seen = app.remote(&app.store::<String, Seen>(SEEN)?)?.with_standbys();
+        let trending = app.remote(&app.store::<String, Counts>(TRENDING)?)?.with_standbys();
+        let neighbours = app.remote(&app.store::<String, Counts>(NEIGHBOURS)?)?.with_standbys();
+
+        let (seen, trending) = tokio::try_join!(seen.lookup(visit), trending.lookup(ALL))?;
+        let visit = seen.value.unwrap_or_default().with_trending(&[trending.value]);
+        let rows = neighbours.get_many(&visit.seeds()).await?;
+        Ok(visit.rank(&rows, Options::default()).list)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_warm_start_serves_known_and_unknown_visits() -> Result<(), BoxError> {
+        let (cluster, data) = (MemoryCluster::new(), tempfile::tempdir()?);
+        cluster.create_topics(&[CLICKS, "lists"], 2)?;
+        let rows = FILE
+            .replace("SessionId,Product ID,event_", "session,item,")
+            .replace("c,,", "e,10,");
+        std::fs::write(data.path().join("clicks.csv"), rows)?;
+        let app = start(cluster, data.path(), 1_700_000_009_000).await?;
+        for (visit, items) in [("d", "9 7"), ("c", "5 10 9"), ("unknown", "5 10 7 9")] {
+            let entries = list_of(&app.handle(), visit).await?.entries;
+            assert_eq!(
+                Vec::from_iter(entries.into_iter().map(|entry| entry.item)).join(" "),
+                items
+            );
+        }
+        Ok(app.close(CloseOptions::default()).await?)
+    }
+}
+
+mod extended {
+    use millstream::replay::{MemoryInput, MemoryOutput, Replay};
+
+    use super::*;
+
+    #[test]
+    fn the_records_of_a_crawler_stay_small() -> Result<(), BoxError> {
+        let (builder, sizes) = (StreamsBuilder::exact(), MemoryOutput::<String, i64>::new());
+        let lists = recommend(&builder, &builder.stream(CLICKS), Options::default(), |_| true);
+        lists
+            .map_values(|all| (all.list.seen.len() + all.list.entries.len() + all.trending.len()) as i64)
+            .to("sizes");
+        let click = |n: i64| ("crawler".to_owned(), Click { item: n.to_string() }, n);
+        let replay = Replay::new(&builder.build()?).input(CLICKS, MemoryInput::new((0..100_000).map(click)));
+        replay.output("sizes", sizes.clone()).run()?;
+        let sizes = Vec::from_iter(sizes.take().into_iter().filter_map(|row| row.value));
+        assert_eq!((sizes.len(), sizes.iter().max()), (100_000, Some(&60)));
+        Ok(())
+    }
+}
