@@ -134,6 +134,7 @@ impl<'a> Simulation<'a> {
 
     pub(super) fn run(mut self) -> Result<Run, Failure> {
         let outcome = self.run_phases();
+        let outcome = outcome.and_then(|outcome| (self.plan.final_check)(&self.cluster).map(|()| outcome));
         self.report(outcome)
     }
 

@@ -31,6 +31,7 @@ pub struct Simulator {
 /// Watches the committed records of a topic while the simulation runs.
 pub(super) type Watch = Box<dyn FnMut(&SeenRecord) -> Result<(), String>>;
 type RestartAfter = Arc<dyn Fn(&crate::Error) -> bool + Send + Sync>;
+type FinalCheck = Arc<dyn Fn(&crate::cluster::memory::MemoryCluster) -> Result<(), String> + Send + Sync>;
 type MakeWatch = Arc<dyn Fn() -> Watch + Send + Sync>;
 
 #[derive(Clone)]
@@ -48,6 +49,7 @@ pub(super) struct Plan {
     /// The length of the fault period, in which input is produced and faults are injected.
     pub(super) fault_period: Duration,
     pub(super) watches: Vec<(String, MakeWatch)>,
+    pub(super) final_check: FinalCheck,
     pub(super) on_error: ErrorHandler,
     pub(super) restart_after: RestartAfter,
     /// Topics that gain partitions during the run.
@@ -142,6 +144,7 @@ impl Simulator {
                 faults: Faults::all(),
                 fault_period: Duration::from_secs(20),
                 watches: Vec::new(),
+                final_check: Arc::new(|_| Ok(())),
                 on_error: Arc::new(|_| UncaughtAction::default()),
                 restart_after: Arc::new(|_| false),
                 growing: Vec::new(),
@@ -470,6 +473,17 @@ impl Simulator {
     /// Same as [`run`](Self::run).
     pub fn trace(&self, seed: u64) -> Result<Run, Failure> {
         self.start(seed, true)?.run()
+    }
+
+    /// Checks the cluster after a run, for a model that needs record headers. Not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_cluster(
+        mut self,
+        check: impl Fn(&crate::cluster::memory::MemoryCluster) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        self.plan.final_check = Arc::new(check);
+        self
     }
 
     /// Runs a simulation that a script drives and checks. For Millstream's own tests; not a stable interface.

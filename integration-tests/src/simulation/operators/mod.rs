@@ -4,6 +4,7 @@ mod asynchronous;
 mod connectors;
 mod requests;
 mod rolling;
+mod service;
 mod timers;
 
 use std::fmt::Debug;
@@ -26,6 +27,7 @@ pub const SUITES: &[Suite] = &[
     rolling::SUITE,
     requests::SUITE,
     connectors::SUITE,
+    service::SUITE,
 ];
 
 pub(super) const REQUIRED_EVENTS: [&str; 4] = [
