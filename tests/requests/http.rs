@@ -46,7 +46,10 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
     let service = HttpService::new(starting.handle()).requests(client.max_pending(1).timeout(seconds(30)));
     let port = millstream_test_broker::free_ports(1).unwrap()[0];
     tokio::spawn(service.max_request_bytes(100).serve(port));
-    let app = starting.start_on(cluster, builder.build().unwrap()).await.unwrap();
+    let app = starting
+        .start_on(cluster.clone(), builder.build().unwrap())
+        .await
+        .unwrap();
 
     let (card, five) = ("POST /requests/payments/card%201", r#"{"cents":5}"#);
     let with_id = format!("{JSON}Idempotency-Key: a\r\n");
@@ -70,6 +73,7 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
         ("POST /requests/payments/%FF", JSON, five, 400),
         ("POST /requests/payments/card?timeout_ms=soon", JSON, five, 400),
         ("POST /requests/payments/card?timeout_ms=30001", JSON, five, 400),
+        ("POST /requests/payments/card?deadline_ms=-1", JSON, five, 400),
         ("GET /requests/payments/card", JSON, "", 405),
     ] {
         let (found, error) = call(port, target, headers, body).await;
@@ -93,5 +97,25 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
     let outcomes = both.map(|(status, error)| (status, error["outcome"].clone()));
     assert_eq!(outcomes, [(429, json!("overloaded")), (504, json!("unknown"))]);
     assert_eq!(call(port, card, JSON, five).await, (200, json!({ "cents": 15 })));
+    let traced = format!("{JSON}traceparent: 00-trace\r\n");
+    assert_eq!(
+        call(port, &format!("{card}?deadline_ms=60000"), &traced, five).await.0,
+        200
+    );
+    for (topic, header) in [(REQUESTS, "millstream.deadline"), (REPLIES, "traceparent")] {
+        let (bytes, mut count) = (|| OptionSerde::new(BytesSerde), 0);
+        let mut reader = cluster
+            .reader::<Option<Vec<u8>>, Option<Vec<u8>>>(
+                topic,
+                bytes(),
+                bytes(),
+                millstream::cluster::StartOffset::Earliest,
+            )
+            .unwrap();
+        reader
+            .read_to_end(|record| count += record.headers.iter().filter(|(name, _)| name == header).count())
+            .unwrap();
+        assert_eq!(count, 1, "{header}");
+    }
     app.close(CloseOptions::default()).await.unwrap();
 }

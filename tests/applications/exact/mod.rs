@@ -8,6 +8,7 @@ mod implied;
 mod partitions;
 mod placement;
 mod rejections;
+mod requests;
 mod retractions;
 mod skipped_rows;
 mod waits;
