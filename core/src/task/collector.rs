@@ -14,7 +14,7 @@ use rustc_hash::FxHashMap;
 use super::{
     held_changes::{HeldRecords, ReleasedChanges},
     interleave::Written,
-    order::Stamper,
+    order::{Stamper, version::Withholding},
     output::{Output, ResolvedTopic},
     partitioner::{Sticky, partition_of},
     retention::{RetentionGuard, tombstone_key},
@@ -26,8 +26,8 @@ use crate::{
 };
 
 /// A destination topic, resolved once per producer.
-struct TargetTopic {
-    name: Arc<str>,
+pub(super) struct TargetTopic {
+    pub(super) name: Arc<str>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
     /// The rank and the held records of a changelog. `None` if records for this topic are sent immediately.
@@ -41,7 +41,7 @@ struct TargetTopic {
 }
 
 impl TargetTopic {
-    fn new(name: Arc<str>, task_partition: i32) -> Self {
+    pub(super) fn new(name: Arc<str>, task_partition: i32) -> Self {
         Self {
             name,
             written: None,
@@ -65,6 +65,7 @@ pub struct TaskCollector {
     changelogs: Vec<Option<TargetTopic>>,
     /// Topics that are chosen per record.
     dynamic_topics: RefCell<FxHashMap<Box<str>, Rc<TargetTopic>>>,
+    pub(super) withholding: RefCell<Option<Withholding>>,
 }
 
 impl TaskCollector {
@@ -83,6 +84,7 @@ impl TaskCollector {
             sinks: sinks.into_iter().map(target).collect(),
             changelogs: changelogs.into_iter().map(|c| c.map(target)).collect(),
             dynamic_topics: RefCell::default(),
+            withholding: RefCell::default(),
             task,
         }
     }
@@ -114,6 +116,28 @@ impl TaskCollector {
             headers: Some(headers),
         };
         self.output.send(&target.name, &record)
+    }
+
+    /// Writes a record to an internal topic. `partition` gets its partition count.
+    pub(super) fn send_to(
+        &self,
+        target: &TargetTopic,
+        partition: impl FnOnce(i32) -> i32,
+        (key, value): (Option<&[u8]>, Option<&[u8]>),
+        timestamp: i64,
+        headers: &Headers,
+    ) -> Result<(), ClusterError> {
+        let topic = self.output.resolve(&target.resolved, &target.name)?;
+        let record = ProducerRecord {
+            timestamp: Some(timestamp),
+            headers: Some(headers).filter(|headers| !headers.is_empty()),
+            ..ProducerRecord::new(topic.handle, partition(topic.partitions), key, value)
+        };
+        self.output.send(&target.name, &record)
+    }
+
+    pub(super) fn wall_ms(&self) -> i64 {
+        self.output.wall_ms.get()
     }
 
     fn named_target(&self, name: &str) -> Rc<TargetTopic> {
@@ -170,6 +194,12 @@ impl Collector for TaskCollector {
                 self.output.await_commit()?;
             }
             let stamped = self.stamper.stamp(record.topic, record.value);
+            // In a follower, which is ordered, only the records of repartition topics have a stamp.
+            if stamped.is_none()
+                && let Some(withholding) = &mut *self.withholding.borrow_mut()
+            {
+                return withholding.send(self, self.task.partition, (&target.name, partition), &record);
+            }
             let outgoing = ProducerRecord {
                 topic: topic.handle,
                 partition,

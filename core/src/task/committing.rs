@@ -50,7 +50,11 @@ impl Task {
             None => false,
         };
         let stores = self.changelogs.stores();
-        let has_clocks = self.clock_log.write(&self.graph, stores, self.time.rewound, wall_ms);
+        let has_clocks = match self.is_frozen() {
+            // A promotion may be writing to a changelog. The checkpoint must not pass its records.
+            true => Ok(false),
+            false => self.clock_log.write(&self.graph, stores, self.time.rewound, wall_ms),
+        };
         has_written |= has_clocks.map_err(|e| e.task(self.name.clone()))?;
         // A dirty task commits an offset. Without an offset, the group coordinator could not fence the transaction.
         self.dirty |= has_written && in_transaction;

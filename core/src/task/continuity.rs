@@ -155,6 +155,9 @@ impl Task {
         let Some(input) = self.inputs.get(index) else {
             return Ok(());
         };
+        if input.assign_journal(consumer)? {
+            return Ok(());
+        }
         consumer.assign(&input.partition, self.start_offset(index)?)?;
         if let Some(epoch) = input.position.and_then(|position| input.log.epoch_at(position)) {
             consumer.validate(&input.partition, epoch);

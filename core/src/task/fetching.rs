@@ -81,6 +81,9 @@ impl Task {
             input.add_records_below(limit, records);
             return Ok(None);
         }
+        if input.is_selective() {
+            return input.select(records, &self.graph, &self.name).map(|()| None);
+        }
         let misplaced = self.placement.check(&self.graph, input.source, &*records);
         input
             .receive(records, &self.graph)
@@ -90,7 +93,10 @@ impl Task {
 
     pub fn reached_end(&mut self, input: usize, position: i64) {
         if let Some(input) = self.inputs.get_mut(input) {
-            input.receive_end(position);
+            match input.is_selective() {
+                true => input.select_end(position),
+                false => input.receive_end(position),
+            }
         }
     }
 

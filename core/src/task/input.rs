@@ -84,6 +84,8 @@ pub(super) struct Input {
     pub(super) log: SourceLog,
     pub(super) pacing: Pacing,
     pub(super) order: InputOrder,
+    /// Present for a source partition of an application with a journal.
+    pub(super) journal: Option<Box<super::order::version::Journal>>,
     /// Whether this is a history partition: in a warm start, it has the old records that precede another input.
     pub(super) is_history: bool,
     /// In a warm start, the event time at which the task switches from the history partition to this input.
@@ -132,6 +134,7 @@ impl Input {
             log: SourceLog::default(),
             pacing: Pacing::default(),
             order: InputOrder::Unordered,
+            journal: None,
             is_history: false,
             cut_over: None,
             awaits_history: false,
@@ -298,6 +301,7 @@ impl Input {
         self.fetched_count = self.processed();
         self.order.rewind(self.position);
         self.batches.clear();
+        self.journal.iter_mut().for_each(|journal| journal.buffered.clear());
         self.buffered = 0;
         self.head_timestamp = None;
         self.end = None;

@@ -70,6 +70,7 @@ impl Task {
             keys_checked: self.keys_checked,
             by_input: self.by_input,
             history_phase: self.history_phase,
+            version: self.version_marks(input),
             move_phase: self.move_phase(),
             move_limit: input.limit.filter(|_| self.move_phase() == Some(MovePhase::Drain)),
             ..OffsetMetadata::default()

@@ -40,6 +40,7 @@ pub struct TaskContext {
     /// The default bound on timestamps counts from this time if the wall clock is earlier. That of a test driver starts in 1970.
     pub(crate) earliest_now_ms: Cell<i64>,
     pub(crate) effects: Effects,
+    pub(crate) following: super::following::Following,
     pub(crate) requests: super::requests::Requests,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,
@@ -92,6 +93,7 @@ impl TaskContext {
             exact_rules: Default::default(),
             earliest_now_ms: Cell::new(0),
             effects: Effects::default(),
+            following: Default::default(),
             requests: Default::default(),
             poll: super::poll::PollState::default(),
             defers_deletions: Cell::new(false),

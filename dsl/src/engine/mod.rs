@@ -18,6 +18,8 @@ mod error;
 mod error_routing;
 pub(crate) mod exact;
 pub(crate) mod factory;
+#[doc(hidden)]
+pub mod following;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;

@@ -55,6 +55,10 @@ impl SourceWrapper for PlacedSource {
                 raw.topic.unwrap_or_default(),
             );
             let error = ProcessError::new(ProcessErrorKind::Deserialization, &self.name, message);
+            // The live version has counted the record, so a follower that skipped it would have wrong state.
+            if cx.following.is_admitted.get() {
+                return Err(error);
+            }
             return self.inner.refuse(cx, raw, error, headers);
         }
         self.inner.process(cx, raw, timestamp, headers)

@@ -275,6 +275,7 @@ impl StreamsBuilder {
         let input = repartition.as_ref().map_or(&source, |topic| &topic.source).clone();
         let (sources, stored_key) = (Arc::new(BTreeSet::from([input.clone()])), key.clone());
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source, view.clone());
+        builder.history.journal.tables.extend(topics.single());
         if topics.single().is_none() {
             builder.violation(&name, "a table must be read from one topic");
         }

@@ -1,5 +1,6 @@
 //! Record streams and topology builders. A stream is a cheap handle to a node of the logical graph.
 mod builder;
+mod correction;
 mod disorder;
 mod extractor_panics;
 mod history;
@@ -21,6 +22,8 @@ use crate::{
 };
 
 pub(crate) use crate::engine::factory::factory;
+#[doc(inline)]
+pub use crate::engine::following::Correction;
 pub use builder::StreamsBuilder;
 pub use low_level::TopologyBuilder;
 pub use options::{Consumed, Named, Produced, Repartitioned};

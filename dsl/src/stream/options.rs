@@ -84,6 +84,7 @@ pub struct Consumed<K, V> {
     pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) errors: SourceErrors,
     pub(crate) cut_over: Option<i64>,
+    pub(super) corrector: Option<super::correction::Corrector<K, V>>,
     pub(crate) is_global: bool,
     pub(crate) repartitions: bool,
     pub(crate) reset: Option<OffsetReset>,
@@ -103,6 +104,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             max_ahead: None,
             errors: SourceErrors::default(),
             cut_over: None,
+            corrector: None,
             is_global: false,
             repartitions: false,
             reset: None,
@@ -294,6 +296,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             serdes.or_insert_with(|| crate::serde::TopicSerdes::new(&key, &value));
         }
         self.declare_history(name, builder);
+        self.declare_corrections(name, (&key, &value), builder);
         if self.repartitions && self.is_global {
             builder.violation(name, "a global store reads all partitions: remove .repartition()");
         }

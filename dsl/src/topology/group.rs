@@ -32,6 +32,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildErro
     Ok(Topology {
         merges: Arc::default(),
         by_input_key: Vec::new(),
+        version: None,
         input_key_holders: Vec::new(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(StoreBuilder::define).collect(),

@@ -25,12 +25,13 @@ pub struct HistoryPlan {
     /// The source topics that have history.
     pub topics: BTreeSet<Arc<str>>,
     /// The sinks and async operators that have opted in to receiving history.
-    opted_in: BTreeSet<Arc<str>>,
+    pub(super) opted_in: BTreeSet<Arc<str>>,
     /// The processors that exist for their side effect.
     pub(crate) side_effect_processors: BTreeSet<Arc<str>>,
     /// The inner joins with a versioned global table.
     pub(crate) versioned_joins: BTreeSet<Arc<str>>,
     stateful_topics: Vec<TopicRef>,
+    pub journal: super::JournalSources,
     pub(super) skipping: BTreeSet<Arc<str>>,
 }
 

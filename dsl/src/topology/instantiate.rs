@@ -12,6 +12,7 @@ use crate::engine::{
     backfill::Backfill,
     calls::AsyncOperators,
     factory::{Hooks, ReachableStore},
+    following::SkipWhileSilent,
     graph::SourceEntry,
     history::SkipHistory,
 };
@@ -121,7 +122,7 @@ fn assemble(
                 entries.extend(topics.refs().into_iter().map(|topic| (topic, port.clone(), *global)));
             }
             NodeKind::Processor { factory } | NodeKind::Sink { factory, .. } => {
-                let port = instantiate_operator(data, node, &**factory, &mut scope)?;
+                let port = instantiate_operator(topology, node, &**factory, &mut scope)?;
                 ports[index] = Some(port);
             }
         }
@@ -154,12 +155,12 @@ fn assemble(
 }
 
 fn instantiate_operator(
-    data: &TopologyData,
+    topology: &Topology,
     node: &Node,
     factory: &dyn NodeFactory,
     scope: &mut NodeScope<'_>,
 ) -> Result<AnyPort, Box<ProcessError>> {
-    let (context, feeds_join) = (scope.context, scope.feeds_join());
+    let (data, context, feeds_join) = (&*topology.inner, scope.context, scope.feeds_join());
     let mut port = factory.instantiate(scope)?;
     port.feeds_join |= feeds_join;
     port.only_writes |= node.is_sink();
@@ -170,6 +171,9 @@ fn instantiate_operator(
     }
     if let Some(exit) = data.request_plan.exits.get(&node.name) {
         port = port.wrapped(&node.name, Rc::new(exit.clone()));
+    }
+    if topology.is_version() && data.has_side_effect(node) {
+        port = port.wrapped(&node.name, Rc::new(SkipWhileSilent));
     }
     if data.history.skipping.contains(&node.name) {
         port = port.wrapped(&node.name, Rc::new(SkipHistory));

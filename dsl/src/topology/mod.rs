@@ -23,6 +23,7 @@ mod instantiate;
 mod internal;
 pub(crate) mod java_hash;
 mod java_tree;
+mod journal;
 pub(crate) mod keys;
 mod naming;
 pub(crate) mod node;
@@ -68,6 +69,8 @@ pub(crate) use hazard::{Hazard, is_always_null};
 #[doc(hidden)]
 pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
+#[doc(hidden)]
+pub use journal::JournalSources;
 pub use node::{SinkTarget, SourceTopics};
 pub use origin::StoreOrigin;
 #[doc(hidden)]
@@ -143,6 +146,7 @@ pub struct Topology {
     by_input_key: Vec<Arc<str>>,
     /// The sub-topologies whose stores hold keys in the encoding of the input.
     input_key_holders: Vec<u32>,
+    version: Option<Arc<journal::VersionPlan>>,
 }
 const _: () = {
     const fn shared<T: Send + Sync>() {}

@@ -50,6 +50,8 @@ pub(crate) struct StoreBuilder {
     /// Finds the new partition of each row when the partition count grows. `None` if hashing the key is enough.
     pub(crate) mover: Option<super::growth::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
+    /// For how long a record can affect the rows, if neither a retention nor a TTL says so.
+    pub(crate) memory_ms: i64,
     /// For a versioned global table, the delay from a record's timestamp until its version takes effect.
     pub(crate) lead_ms: Option<i64>,
     /// Whether the deletion of an expired row is forwarded.
@@ -82,6 +84,7 @@ impl StoreBuilder {
             held_key: None,
             mover: None,
             ttl: None,
+            memory_ms: i64::MAX,
             lead_ms: None,
             forwards_expiry: false,
             repeats_output: false,

@@ -96,6 +96,8 @@ impl OffsetMetadata {
         let bytes = |text| STANDARD_NO_PAD.decode(text).unwrap_or_default();
         if let Some(part) = names::clock_part(&name) {
             self.operators.clocks.parts.insert(part, value);
+        } else if let Some((_, field)) = self.version.fields().into_iter().find(|(known, _)| *known == name) {
+            *field = value;
         } else if let Some(text) = name.strip_prefix(names::CHECKPOINT_PREFIX) {
             self.checkpoint = self.checkpoint.or(Checkpoint::from_bytes(&bytes(text), value));
         } else if let Some(text) = name.strip_prefix(legacy::LINEAGE) {
@@ -167,8 +169,13 @@ impl OffsetMetadata {
             (names::REWOUND, work.rewound),
             (names::STREAM_TIME, operators.clocks.stream_time),
         ];
+        let mut version = self.version;
+        let version = version
+            .fields()
+            .map(|(name, value)| (name, Some(*value).filter(|value| *value != 0)));
         let fixed = fixed
             .into_iter()
+            .chain(version)
             .filter_map(|(name, value)| Some((name.to_owned(), value?)));
         let clocks = operators.clocks.parts.iter();
         let checkpoint = self.checkpoint.map(|checkpoint| {

@@ -20,7 +20,7 @@ pub use envelope::CommittedMetadata;
 
 use super::{
     Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
-    order::{Checkpoint, HistoryPhase},
+    order::{Checkpoint, HistoryPhase, version::VersionMarks},
 };
 use crate::dsl::{engine::Marks, topology::OutdatedEntries};
 
@@ -49,6 +49,7 @@ pub(super) struct OffsetMetadata {
     /// Whether the repartition topics of the task are partitioned by the key bytes of the input records.
     pub(super) by_input: bool,
     pub(super) history_phase: Option<HistoryPhase>,
+    pub(super) version: VersionMarks,
     pub(super) move_phase: Option<MovePhase>,
     /// During a move of rows, the offset of the first record that has the new partitioning.
     pub(super) move_limit: Option<i64>,

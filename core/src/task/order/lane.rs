@@ -121,10 +121,11 @@ impl Lane {
             let timestamp = head_timestamp(input, graph, task)?;
             if let InputOrder::Source(source) = &mut input.order {
                 // Use the input's position in place of the record's offset. It gives the same order without a lookup.
-                match timestamp.zip(input.position) {
-                    Some((timestamp, position)) => {
-                        head = head.min(position_of((source.stamp(timestamp, position), WriterId::default())))
-                    }
+                let stamp = timestamp
+                    .zip(input.position)
+                    .map(|(timestamp, position)| source.stamp(timestamp, position));
+                match stamp.filter(|stamp| stamp.time() <= source.until) {
+                    Some(stamp) => head = head.min(position_of((stamp, WriterId::default()))),
                     None => bound = bound.min(position_of((source.bound(input.position), WriterId::default()))),
                 }
             }
@@ -153,6 +154,9 @@ pub(super) fn process(
     let InputOrder::Merge(merge) = &mut input.order else {
         if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position)) {
             source.processed(stamp, head, slack_ms);
+        }
+        if input.journal.is_some() {
+            return super::version::process(input, graph, task);
         }
         return process_head(std::slice::from_mut(input), 0, graph, task);
     };

@@ -22,6 +22,7 @@ mod stamp;
 mod stamper;
 #[cfg(test)]
 mod tests;
+pub mod version;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -72,6 +73,7 @@ pub(super) struct TaskOrder {
     /// The wall-clock time, if `rewind_stream_time` is set. Later stamps are not used to advance the clocks.
     max_trusted_ms: Option<i64>,
     warm_start: Option<history::WarmStart>,
+    version: Option<version::TaskVersion>,
 }
 
 impl TaskOrder {
@@ -152,6 +154,7 @@ impl Task {
             published_ms: -1,
             max_trusted_ms: self.time.is_rewound().then_some(wall_ms),
             warm_start: None,
+            version: None,
         }));
     }
 

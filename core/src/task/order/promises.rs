@@ -247,8 +247,16 @@ impl Input {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
                 source.wall_ms = wall_ms;
-                if let Some((end, position)) = horizon.ends.get(&self.partition).zip(self.position) {
+                let has_position = self.journal.as_ref().is_none_or(|journal| journal.has_position());
+                if let Some((end, position)) = horizon
+                    .ends
+                    .get(&self.partition)
+                    .zip(self.position)
+                    .filter(|_| has_position)
+                {
+                    let limit = source.until.max(source.complete.reached);
                     source.complete.advance((horizon.time, *end), position);
+                    source.complete.reached = source.complete.reached.min(limit);
                 }
             }
             InputOrder::Merge(merge) => {

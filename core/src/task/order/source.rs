@@ -23,6 +23,10 @@ pub(in crate::task) struct Source {
     /// All records up to this time have been processed.
     pub(super) complete: Milestone,
     pub(super) scan: Scan,
+    /// During a promotion, the last time that may be processed, or -1 for none.
+    pub(super) until: i64,
+    /// The promise with which a promotion has stopped the partition.
+    pub(super) sealed: Stamp,
     /// `(count, last offset)` of the late records since the last warning. A record is late if it is older than
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late_records: (u64, i64),
@@ -54,6 +58,7 @@ impl Source {
             time,
             max_fetched_ms: time,
             wall_ms,
+            until: i64::MAX,
             ..Self::default()
         }
     }
@@ -110,11 +115,10 @@ impl Source {
 
     /// Returns the lowest stamp that a record from `position` on can have.
     pub(super) fn bound(&self, position: Option<i64>) -> Stamp {
+        let complete = Stamp::after(self.complete.reached).max(self.sealed);
         match position {
-            Some(position) if self.time >= 0 => {
-                Stamp::new(self.time, self.origin, position).max(Stamp::after(self.complete.reached))
-            }
-            _ => Stamp::after(self.complete.reached),
+            Some(position) if self.time >= 0 => Stamp::new(self.time, self.origin, position).max(complete),
+            _ => complete,
         }
     }
 }

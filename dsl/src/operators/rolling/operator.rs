@@ -80,6 +80,7 @@ impl<V: 'static> Rolling<V> {
             key: key.clone(),
             value: serde.clone(),
         });
+        store.memory_ms = plan.retention();
         store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));
         store.embedded_keys.push(EmbeddedKey::new(&key, key_of));
         store.mover = Some(super::growth::mover(Arc::new(key.clone())));

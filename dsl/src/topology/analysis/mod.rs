@@ -84,7 +84,9 @@ impl Topology {
     }
 
     pub fn order_plan(&self) -> &OrderPlan {
-        &self.inner.analysis.order
+        self.version
+            .as_ref()
+            .map_or(&self.inner.analysis.order, |version| &version.order)
     }
 
     pub fn history_plan(&self) -> &HistoryPlan {
@@ -103,7 +105,11 @@ impl Topology {
 
     /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order of tasks.
     pub fn interleaving(&self) -> Vec<InterleavingPlan> {
-        time_dependence::plan(&self.inner)
+        match self.is_version() {
+            // A promotion stops tasks one by one, so they must not wait for each other's records.
+            true => Vec::new(),
+            false => time_dependence::plan(&self.inner),
+        }
     }
 
     /// Whether a sub-topology has windows, stream joins or other operators with a clock.

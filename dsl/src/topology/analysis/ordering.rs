@@ -23,7 +23,7 @@ const ORDERED_TOPIC_PREFIX: &str = "ordered-";
 
 /// What the runtime needs to order a topology. Empty without ordering. Not a stable interface.
 #[doc(hidden)]
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct OrderPlan {
     /// All source topics in declaration order, which breaks ties between equal timestamps.
     pub sources: Vec<TopicRef>,
@@ -33,7 +33,7 @@ pub struct OrderPlan {
 
 /// Inputs of a sub-topology that are processed in event-time order.
 #[doc(hidden)]
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Lane {
     pub subtopology: u32,
     /// Records with equal stamps are processed in the order of these topics.
@@ -47,7 +47,7 @@ pub struct Lane {
 
 /// One or more lanes that write to `topic` as a unit. Readers receive their records in the order that the task wrote.
 #[doc(hidden)]
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Writer {
     pub topic: TopicRef,
     pub lanes: Vec<usize>,

@@ -1,0 +1,266 @@
+//! Runs a task of a *version* of a service. The live version appends its input to a *journal*. A *follower* reads its source
+//! partitions through that journal, with their own offsets, and withholds its output.
+//!
+//! A promotion has *steps*, which each task acknowledges in its offset metadata. To drain, a source partition stops at a common
+//! time: it is *sealed*. Its promise then names the step, so a task whose lanes all have that promise has nothing left to do.
+mod following;
+mod format;
+mod journal;
+mod marks;
+mod withholding;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+pub use format::{Entry, EntryKind, Withheld, journal_topic, results_topic, rows_topic};
+pub(in crate::task) use journal::Journal;
+pub(super) use journal::process;
+pub use marks::VersionMarks;
+pub(in crate::task) use withholding::Withholding;
+
+use super::{InputOrder, Stamp};
+use crate::{
+    cluster::{Consumer, TopicPartition},
+    error::Result,
+    task::{Task, input::Input},
+};
+
+/// Offsets by source topic and partition.
+pub type SourceOffsets = BTreeMap<String, Vec<i64>>;
+
+fn offset_of(offsets: &SourceOffsets, source: &TopicPartition) -> Option<i64> {
+    offsets.get(&*source.topic)?.get(source.partition as usize).copied()
+}
+
+/// What the tasks of a version must do. Each number that identifies a role or a step is a generation of the service's record.
+#[derive(Debug, Default)]
+pub struct Instruction {
+    pub application_id: String,
+    pub generation: i64,
+    /// When the version took its role.
+    pub role_since: i64,
+    /// The version that it follows, and where it starts in each journal. It reads other sources directly.
+    pub follows: Option<(String, SourceOffsets)>,
+    /// The output topics whose rows a follower keeps.
+    pub tables: Vec<String>,
+    pub step: Step,
+}
+
+#[derive(Debug, Default)]
+pub enum Step {
+    #[default]
+    Run,
+    /// Take no source record, and keep the clock.
+    Pause(i64),
+    /// Process all input up to the clock, then freeze.
+    Drain {
+        id: i64,
+        clock: i64,
+        /// If the followed version is dead, the ends of its journals and its source offsets.
+        remains: Option<(SourceOffsets, SourceOffsets)>,
+    },
+    /// Stay frozen.
+    Hold,
+}
+
+/// Returns the promise of a sealed input. It precedes all due work and records after `clock`, and no earlier step has made it.
+fn seal_promise(id: i64, clock: i64) -> Stamp {
+    Stamp::from_parts(clock + 1, id.unsigned_abs())
+}
+
+pub(super) struct TaskVersion {
+    instruction: Arc<Instruction>,
+    /// The last step that the task has completed.
+    step: i64,
+    awaits_reopening: bool,
+}
+
+impl Task {
+    /// Applies an instruction unless the task already has it. The first call must follow [`start_history`](Self::start_history).
+    pub fn instruct(&mut self, instruction: &Arc<Instruction>) {
+        let Some(order) = &mut self.order else { return };
+        let version = order.version.get_or_insert_with(|| TaskVersion {
+            instruction: Arc::default(),
+            step: self
+                .inputs
+                .iter()
+                .map(|input| input.metadata().version.step)
+                .max()
+                .unwrap_or(0),
+            awaits_reopening: false,
+        });
+        if version.instruction.generation >= instruction.generation {
+            return;
+        }
+        version.instruction = instruction.clone();
+        let is_silent = instruction.follows.is_some();
+        self.graph.skip_side_effects(is_silent);
+        order
+            .collector
+            .withholding
+            .replace(is_silent.then(|| Withholding::new(instruction)));
+        for input in &mut self.inputs {
+            let InputOrder::Source(source) = &mut input.order else {
+                continue;
+            };
+            source.until = match instruction.step {
+                Step::Run => i64::MAX,
+                Step::Pause(_) | Step::Hold => -1,
+                Step::Drain { clock, .. } => clock,
+            };
+            let topic = self.graph.sources()[input.source.0 as usize].name();
+            if input.journal.is_none() {
+                let own = journal_topic(&instruction.application_id, topic);
+                input.journal = Some(Box::new(Journal::open(input, own, order.collector.clone())));
+            }
+            let corrector = order.topology.history_plan().journal.corrections.get(topic);
+            input.take_role(instruction, corrector.filter(|_| is_silent).cloned());
+            input.stop_if_sealed(&instruction.step);
+        }
+    }
+
+    /// Whether the task has drained, and must do nothing until it knows its next role.
+    pub fn is_frozen(&self) -> bool {
+        let version = self.order.as_ref().and_then(|order| order.version.as_ref());
+        version.is_some_and(
+            |TaskVersion {
+                 instruction,
+                 step,
+                 awaits_reopening,
+             }| {
+                let has_stopped = match instruction.step {
+                    Step::Drain { id, .. } => *step == id,
+                    Step::Hold => true,
+                    Step::Run | Step::Pause(_) => false,
+                };
+                has_stopped || *awaits_reopening || !(instruction.role_since..=instruction.generation).contains(step)
+            },
+        )
+    }
+
+    /// Continues with the current instruction, after [`follow`](Self::follow). Returns whether anything has changed.
+    pub fn advance_version(&mut self) -> Result<bool> {
+        let is_frozen = self.is_frozen();
+        let Some(order) = &mut self.order else { return Ok(false) };
+        let Some(version) = order.version.as_mut().filter(|version| !version.awaits_reopening) else {
+            return Ok(false);
+        };
+        let (instruction, mut has_changed) = (&*version.instruction, false);
+        for input in self.inputs.iter_mut().filter(|_| !is_frozen) {
+            self.dirty |= input.mark_position()?;
+            has_changed |= input.seal(&instruction.step)?;
+        }
+        let has_offsets = self.inputs.iter().all(|input| input.position.is_some());
+        let is_idle = has_offsets && !self.graph.is_emitting() && self.graph.calls().held_records() == 0;
+        let completed = match instruction.step {
+            Step::Hold => 0,
+            _ if version.step < instruction.role_since => {
+                // The promotion has written the replies that callers got to the changelog, so restore them.
+                let mut stores = order.topology.request_stores().into_iter();
+                let has_replies =
+                    stores.any(|[_, replies]| self.changelogs.stores().iter().any(|s| *s.name == *replies));
+                version.awaits_reopening = has_replies && version.step > 0 && instruction.follows.is_none();
+                self.logs.wants_reopening |= version.awaits_reopening;
+                instruction.role_since
+            }
+            Step::Pause(id) if has_offsets => id,
+            Step::Drain { id, clock, .. }
+                if is_idle && order.lanes.iter().all(|lane| lane.promise >= seal_promise(id, clock)) =>
+            {
+                id
+            }
+            _ => 0,
+        };
+        has_changed |= completed > version.step;
+        version.step = version.step.max(completed);
+        if has_changed {
+            self.logs.wants_commit = true;
+            self.dirty |= has_offsets;
+        }
+        Ok(has_changed)
+    }
+
+    pub(in crate::task) fn version_marks(&self, input: &Input) -> VersionMarks {
+        let Some((order, version)) = self
+            .order
+            .as_ref()
+            .and_then(|order| Some((order, order.version.as_ref()?)))
+        else {
+            return VersionMarks::default();
+        };
+        let held = self.graph.calls().held_stamp().map(|(stamp, _)| stamp);
+        let promise = order
+            .lanes
+            .iter()
+            .map(|lane| lane.promise)
+            .chain(held)
+            .min()
+            .unwrap_or_default();
+        let mut marks = VersionMarks {
+            step: version.step,
+            promise_ms: promise.time(),
+            ..VersionMarks::default()
+        };
+        if let (Some(journal), InputOrder::Source(source)) = (&input.journal, &input.order) {
+            marks.clock_ms = journal
+                .opened
+                .clock_ms
+                .max(source.max_fetched_ms)
+                .max(source.complete.reached);
+            marks.journaled = input
+                .position
+                .filter(|_| journal.gap.is_none())
+                .unwrap_or(journal.opened.journaled);
+            (marks.epoch, marks.cursor) = (journal.epoch, journal.cursor);
+        }
+        marks
+    }
+
+    /// Stops reading the journals of another version, before the task is closed.
+    pub fn unassign_journals(&self, consumer: &mut dyn Consumer) {
+        self.inputs
+            .iter()
+            .filter_map(Input::tapped)
+            .for_each(|partition| consumer.unassign(partition));
+    }
+}
+
+impl Input {
+    /// Stops a source partition once it is complete up to the clock of a drain. Returns whether it did.
+    fn seal(&mut self, step: &Step) -> Result<bool> {
+        let Step::Drain { id, clock, remains } = step else {
+            return Ok(false);
+        };
+        if let Some((ends, offsets)) = remains {
+            self.leave_journal(ends, offsets);
+        }
+        let (Some(journal), InputOrder::Source(source)) = (&mut self.journal, &mut self.order) else {
+            return Ok(false);
+        };
+        let next_time = self.head_timestamp.map(|timestamp| source.observe_timestamp(timestamp));
+        let is_complete = source.complete.reached >= *clock || next_time > Some(*clock);
+        // A follower stops where the live version did, even if a late record has arrived since.
+        let decides = !journal.follows() && !self.is_history && !self.awaits_history;
+        if let Some(position) = self
+            .position
+            .filter(|_| decides && is_complete && journal.cursor.sealed < *id)
+        {
+            journal.mark(self.partition.partition, EntryKind::Seal, position, *id)?;
+            journal.cursor.sealed = *id;
+        }
+        Ok(self.stop_if_sealed(step))
+    }
+
+    fn stop_if_sealed(&mut self, step: &Step) -> bool {
+        let (Step::Drain { id, clock, .. }, Some(journal), InputOrder::Source(source)) =
+            (step, &self.journal, &mut self.order)
+        else {
+            return false;
+        };
+        let stops = journal.cursor.sealed >= *id && source.until >= 0;
+        if stops {
+            (source.until, source.sealed) = (-1, seal_promise(*id, *clock));
+            source.complete.reached = source.complete.reached.max(*clock);
+        }
+        stops
+    }
+}

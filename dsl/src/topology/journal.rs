@@ -1,0 +1,191 @@
+//! Adapts a topology to run as a *version* of a service, which keeps a journal of its input and can follow another's.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use millstream_state::StoreKind;
+
+use super::{
+    Lane, OrderPlan, StoreBuilder, TopicRef, Topology, TopologyData,
+    manifest::Kind,
+    node::{Node, Role, async_settings, children, is_internal, owned_stores, reachable_from, topic_readers},
+};
+use crate::engine::following::RawCorrector;
+
+/// What the sources declare about their journals. Not a stable interface.
+#[doc(hidden)]
+#[derive(Clone, Default)]
+pub struct JournalSources {
+    /// The topics that are read as tables.
+    pub tables: BTreeSet<Arc<str>>,
+    pub corrections: BTreeMap<Arc<str>, RawCorrector>,
+}
+
+impl std::fmt::Debug for JournalSources {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("JournalSources").finish_non_exhaustive()
+    }
+}
+
+pub(super) struct VersionPlan {
+    /// Has a lane for every input, because a promotion stops all of them at one time.
+    pub(super) order: OrderPlan,
+    inherited: BTreeMap<String, i64>,
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// `inherited` has the sources that begin in another version's journal, each with the time since which that is whole.
+    #[must_use]
+    pub fn as_version(&self, inherited: BTreeMap<String, i64>) -> Self {
+        let mut order = self.order_plan().clone();
+        for part in self.subtopologies() {
+            if order.lanes.iter().all(|lane| lane.subtopology != part.id) {
+                order.sources.extend_from_slice(&part.sources);
+                order.lanes.push(Lane {
+                    subtopology: part.id,
+                    topics: part.sources.clone(),
+                    acts_on_time: true,
+                    is_separate: false,
+                });
+            }
+        }
+        Self {
+            version: Some(Arc::new(VersionPlan { order, inherited })),
+            ..self.clone()
+        }
+    }
+
+    pub fn is_version(&self) -> bool {
+        self.version.is_some()
+    }
+
+    /// If a source begins in another version's journal, returns the time since which that is whole.
+    pub fn inherited_since(&self, topic: &str) -> Option<i64> {
+        self.version.as_ref()?.inherited.get(topic).copied()
+    }
+
+    /// Returns why the topology cannot keep a journal.
+    pub fn journal_obstacle(&self) -> Option<String> {
+        let (data, parts) = (&*self.inner, self.subtopologies());
+        if !data.event_time.exact || parts.is_empty() {
+            return Some("it needs StreamsBuilder::exact(), and a stream or a table".to_owned());
+        }
+        if let Some(store) = data.stores.iter().find(|store| store.source_changelog.is_some()) {
+            return Some(format!(
+                "the read-only store {} is restored from its topic; use a table",
+                store.spec.name
+            ));
+        }
+        let mut outputs = parts
+            .iter()
+            .flat_map(|part| &part.sinks)
+            .filter(|topic| !is_internal(topic));
+        let topic = outputs.find(|topic| topic_readers(&data.nodes, topic).next().is_some())?;
+        Some(format!(
+            "the topology reads its own output {}; use repartition()",
+            topic.name()
+        ))
+    }
+
+    /// Returns why the topology would have wrong state as a follower.
+    pub fn follower_obstacle(&self) -> Option<String> {
+        let mut missed = self.inner.after_skipped_calls();
+        let (call, node) = missed.find(|(_, node)| node.has_state() && node.role != Role::Requests)?;
+        Some(format!(
+            "a follower does not make the async calls of {}, so {} would lack their results; if the calls may be repeated, opt in \
+             with Async::with_history()",
+            call.name, node.name
+        ))
+    }
+
+    /// Whether a follower computes all results of an output topic.
+    pub fn follower_computes(&self, topic: &str) -> bool {
+        let topic = Some(TopicRef::External(topic.into()));
+        self.inner
+            .after_skipped_calls()
+            .all(|(_, node)| node.sink_topic() != topic)
+    }
+
+    /// Returns the stores of the request IDs and of the replies, for each topic of requests.
+    pub fn request_stores(&self) -> Vec<[String; 2]> {
+        let nodes = self.inner.nodes.iter().filter(|node| node.role == Role::Requests);
+        let topics = nodes
+            .flat_map(|node| &node.stores)
+            .filter_map(|store| store.strip_suffix("-request-ids"));
+        let stores = |topic| [format!("{topic}-request-ids"), format!("{topic}-replies")];
+        BTreeSet::from_iter(topics).into_iter().map(stores).collect()
+    }
+
+    /// Returns for how long a record of a source topic can affect the state, with the store that contributes most.
+    /// `i64::MAX` is for ever. The rows of a source table do not count, because its journal keeps the last of each key.
+    pub fn memory_of(&self, topic: &str) -> Memory {
+        let (data, is_table) = (&*self.inner, self.history_plan().journal.tables.contains(topic));
+        let topic = TopicRef::External(topic.into());
+        let readers = topic_readers(&data.nodes, &topic);
+        readers
+            .map(|n| data.memory_from(n, is_table, &mut BTreeMap::new()))
+            .max()
+            .unwrap_or_default()
+    }
+}
+
+type Memory = (i64, Arc<str>);
+
+impl TopologyData {
+    /// Whether a follower leaves the node out.
+    pub(super) fn has_side_effect(&self, node: &Node) -> bool {
+        let is_call = async_settings(node).is_some() && !self.history.opted_in.contains(&node.name);
+        is_call || self.history.side_effect_processors.contains(&node.name)
+    }
+
+    /// Returns pairs of a node that a follower leaves out and a node that therefore misses input.
+    fn after_skipped_calls(&self) -> impl Iterator<Item = (&Node, &Node)> {
+        let skipped = self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| self.has_side_effect(node));
+        skipped.flat_map(move |(n, call)| {
+            let missed = reachable_from(&self.nodes, n).into_iter().chain([n]);
+            missed.map(move |n| (call, &self.nodes[n]))
+        })
+    }
+
+    fn memory_from(&self, index: usize, is_table: bool, known: &mut BTreeMap<(usize, bool), Memory>) -> Memory {
+        if let Some(memory) = known.get(&(index, is_table)) {
+            return memory.clone();
+        }
+        let node = &self.nodes[index];
+        let is_owned = |store: &&StoreBuilder| owned_stores(&self.nodes, index).any(|name| *name == store.spec.name);
+        let stores = self
+            .stores
+            .iter()
+            .filter(is_owned)
+            .filter(|_| !is_table && node.role != Role::Requests);
+        let own = stores
+            .map(|store| (memory_ms(node, store), store.spec.name.clone()))
+            .max()
+            .unwrap_or_default();
+        let later = children(&self.nodes, index).into_iter();
+        let later = later
+            .map(|n| self.memory_from(n, is_table && node.role != Role::ToStream, known))
+            .max()
+            .unwrap_or_default();
+        let memory = (own.0.saturating_add(later.0), own.max(later).1);
+        known.insert((index, is_table), memory.clone());
+        memory
+    }
+}
+
+fn memory_ms(node: &Node, store: &StoreBuilder) -> i64 {
+    let is_custom = matches!(node.role, Role::Processor(_));
+    match (store.settings.kind(), &store.spec.kind, store.ttl) {
+        (_, StoreKind::Window { retention_ms, .. }, _) => *retention_ms,
+        (Kind::Index | Kind::HeldRecords | Kind::JoinBuffer | Kind::Suppression | Kind::UnmatchedRecords, ..) => 0,
+        // A TTL does not limit an aggregate or a custom row, because each update renews it.
+        (kind, _, Some(ttl)) if node.role == Role::ToTable || (kind == Kind::Processor && !is_custom) => ttl.ms,
+        _ => store.memory_ms,
+    }
+}
