@@ -30,6 +30,7 @@ const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The shared state of an instance, available once it has been created.
 pub(crate) struct Running {
+    pub(crate) role: Option<Arc<crate::runtime::shared::role::SharedRole>>,
     pub(crate) state: Arc<StateMachine>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) clock: Clock,
@@ -258,7 +259,12 @@ impl StreamsHandle {
         if role == Role::Source && connectors.sources.is_empty() || role == Role::Sink && connectors.sinks.is_empty() {
             return Ok(());
         }
-        let (application, now_ms) = (running.progress.application(), running.clock.now().wall_ms);
+        let (mut application, now_ms) = (running.progress.application(), running.clock.now().wall_ms);
+        match &running.role {
+            Some(version) if version.is_follower() => return Ok(()),
+            Some(version) => application.1.clone_from(&version.service),
+            None => {}
+        }
         let mut wait = blocking(move || CatchUp::new(connectors, statuses, application, now_ms)).await?;
         loop {
             self.wait_until_open(timeout.saturating_sub(start.elapsed())).await?;

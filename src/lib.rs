@@ -80,6 +80,7 @@ pub mod replay;
 mod runtime;
 mod streams;
 pub mod testing;
+pub mod versions;
 
 #[doc(hidden)]
 pub use application_scope::current_application_id;

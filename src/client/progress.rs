@@ -22,7 +22,7 @@ use crate::{
     },
     task::{
         KnownCounts, Lineage, LogId, Pending, held_records, next_due_time,
-        order::{processed_below, time_seen},
+        order::{processed_below, time_seen, version::VersionMarks},
     },
 };
 
@@ -38,6 +38,8 @@ pub(crate) struct Progress {
     timed_inputs: BTreeMap<u32, Vec<String>>,
     /// Whether the topology is ordered, so that its repartition topics contain ordering markers.
     is_ordered: bool,
+    /// The sources that begin in the journal of another version.
+    inherited: BTreeSet<String>,
     /// Pattern subscriptions, whose topics change at run time.
     patterns: Arc<Patterns>,
     /// The static output topics of the topology.
@@ -93,6 +95,10 @@ impl Progress {
             timed_inputs.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
         Ok(Self {
             timed_inputs: timed_inputs.collect(),
+            inherited: resets
+                .into_keys()
+                .filter(|topic| topology.inherited_since(topic).is_some())
+                .collect(),
             cluster,
             application_id: application_id.to_owned(),
             topics,
@@ -186,12 +192,25 @@ impl Progress {
         let (own, others): (Vec<_>, Vec<_>) = partitions
             .into_iter()
             .partition(|p| self.repartition_topics.contains(&*p.topic));
+        let marks = BTreeMap::from_iter(
+            offsets
+                .iter()
+                .map(|o| (&o.partition, VersionMarks::of_offset(&o.metadata))),
+        );
         let mut uncommitted = Vec::new();
         for (partitions, isolation) in [(own, Isolation::ReadUncommitted), (others, Isolation::ReadCommitted)] {
             let bounds = clients.admin.offsets(&partitions, isolation, TIMEOUT)?;
             for (partition, (first, end)) in partitions.iter().zip(bounds) {
                 let done = committed.get(partition).or_else(|| self.start_offsets.get(partition));
-                let done = done.copied().unwrap_or(first).max(first);
+                let (done, marks) = (
+                    done.copied().unwrap_or(first),
+                    marks.get(partition).copied().unwrap_or_default(),
+                );
+                let done = match marks.has_position() {
+                    false if self.inherited.contains(&*partition.topic) => first.min(end - 1),
+                    _ if marks.follows() => done,
+                    _ => done.max(first),
+                };
                 uncommitted.push((partition.clone(), done..end));
             }
         }

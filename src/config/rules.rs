@@ -58,6 +58,24 @@ const RULES: &[Rule] = &[
         holds: |c| !c.move_dry_run || c.move_state_from.is_some(),
     },
     Rule {
+        setting: "journal",
+        must: "must be at least 1 h",
+        holds: |c| {
+            c.journal
+                .is_none_or(|retention| retention >= Duration::from_secs(3_600))
+        },
+    },
+    Rule {
+        setting: "follow",
+        must: "must be the ID of another application, with journal and without move_state_from",
+        holds: |c| {
+            let is_alone = c.journal.is_some() && c.move_state_from.is_none();
+            c.follow
+                .as_ref()
+                .is_none_or(|id| is_name(id) && *id != c.application_id && is_alone)
+        },
+    },
+    Rule {
         setting: "processing_guarantee",
         must: "must be exactly-once or unset with StreamsBuilder::exact()",
         holds: |c| !c.is_exact || c.exactly_once(),
@@ -213,9 +231,9 @@ const RULES: &[Rule] = &[
 /// Returns the error text of the first rule of `setting` that is violated. The rules of `spread_standbys_over` and
 /// `move_state_from` are skipped, because they depend on other settings.
 pub(super) fn first_violation(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
-    let mut rules = RULES
-        .iter()
-        .filter(|rule| rule.setting == setting && !["spread_standbys_over", "move_state_from"].contains(&setting));
+    let mut rules = RULES.iter().filter(|rule| {
+        rule.setting == setting && !["spread_standbys_over", "move_state_from", "follow"].contains(&setting)
+    });
     rules.find(|rule| !(rule.holds)(config)).map(|rule| rule.must)
 }
 

@@ -65,6 +65,8 @@ pub struct StreamsConfig {
     pub(crate) rewind_stream_time: Option<i64>,
     pub(crate) move_state_from: Option<String>,
     pub(crate) move_dry_run: bool,
+    pub(crate) journal: Option<Duration>,
+    pub(crate) follow: Option<String>,
     pub(crate) poll_interval: Duration,
     pub(crate) repartition_purge_interval: Duration,
     pub(crate) metadata_max_age: Duration,
@@ -117,6 +119,8 @@ impl StreamsConfig {
             rewind_stream_time: None,
             move_state_from: None,
             move_dry_run: false,
+            journal: None,
+            follow: None,
             poll_interval: Duration::from_millis(100),
             repartition_purge_interval: Duration::from_secs(30),
             metadata_max_age: Duration::from_secs(30),
@@ -317,6 +321,22 @@ impl StreamsConfig {
     /// Default: `false`.
     pub fn move_dry_run(mut self, yes: bool) -> Self {
         self.move_dry_run = yes;
+        self
+    }
+
+    /// Keeps the admitted input in Kafka for this long, so that another version can [`follow`](Self::follow) this one.
+    /// Tables keep their last row of each key beyond that, and `Duration::MAX` keeps everything. It needs
+    /// `StreamsBuilder::exact`, and at least one hour. Default: no journal.
+    pub fn journal(mut self, retention: Duration) -> Self {
+        self.journal = Some(retention);
+        self
+    }
+
+    /// Makes a new application a follower of the live version `application_id`. It builds its state from that version's
+    /// [`journal`](Self::journal), and writes no output until it is [promoted](crate::versions::Promotion). Only the
+    /// first start uses the setting, because roles are stored in Kafka. It needs a journal of its own. Default: none.
+    pub fn follow(mut self, application_id: impl Into<String>) -> Self {
+        self.follow = Some(application_id.into());
         self
     }
 

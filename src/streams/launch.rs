@@ -1,10 +1,6 @@
 //! Starts an instance. Settings and topics are validated first, so that an invalid setup fails immediately.
 use std::{
-    ops::ControlFlow,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -23,7 +19,12 @@ use crate::{
         connect::ConnectorSetup,
         instance::spawn::{Instance, blocking, is_any_instance_closing},
         shared::{blueprint::Blueprint, coarse_clock::TickingClock, state_machine::StateMachine},
-        startup::{DeploymentPlan, Startup, session::client_id, state_dir, steps::Steps},
+        startup::{
+            DeploymentPlan, Startup,
+            session::client_id,
+            state_dir,
+            steps::{Steps, complete},
+        },
     },
     state::StateEngine,
 };
@@ -150,8 +151,10 @@ impl KafkaStreams {
         let (state, metrics) = (blueprint.state.clone(), blueprint.metrics.clone());
         let (process_id, connectors) = (blueprint.engine.process_id().to_owned(), blueprint.connectors.clone());
         let (config, join_timeout) = (blueprint.config.clone(), join_timeout(&blueprint.config));
+        let role = blueprint.role.clone();
         let instance = Instance::start(blueprint, clock)?;
         handle.set(Running {
+            role,
             connectors,
             state: state.clone(),
             metrics: metrics.clone(),
@@ -218,17 +221,6 @@ impl KafkaStreams {
             }
         }
     }
-}
-
-/// Runs the steps of start-up in real time. Fails with `ShutdownRequested` once cancelled.
-fn complete<T>(mut steps: Steps<'_, T>, cancelled: &AtomicBool) -> Result<T> {
-    while !cancelled.load(Relaxed) {
-        match steps.step()? {
-            ControlFlow::Continue(pause) => std::thread::sleep(pause),
-            ControlFlow::Break(result) => return Ok(result),
-        }
-    }
-    Err(Error::new(ErrorKind::ShutdownRequested, "start-up was cancelled"))
 }
 
 fn join_timeout(config: &StreamsConfig) -> Duration {

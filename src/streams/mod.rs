@@ -375,6 +375,10 @@ impl KafkaStreamsBuilder {
         read_committed(yes: bool);
         /// See [`StreamsConfig::rewind_stream_time`].
         rewind_stream_time(timestamp_ms: i64);
+        /// See [`StreamsConfig::journal`].
+        journal(retention: Duration);
+        /// See [`StreamsConfig::follow`].
+        follow(application_id: impl Into<String>);
         /// See [`StreamsConfig::move_state_from`].
         move_state_from(application_id: impl Into<String>);
         /// See [`StreamsConfig::move_dry_run`].

@@ -19,6 +19,7 @@ use crate::{
         instance::assembly::StreamRunner,
         io::wake::Park,
         restore::{globals::GlobalRunner, updater::StateUpdater},
+        versions::runner::VersionRunner,
     },
 };
 
@@ -45,6 +46,7 @@ pub(super) enum Machine {
     Global(GlobalRunner),
     Stream(StreamRunner),
     Connector(ConnectorRunner),
+    Versions(VersionRunner),
     Calls(crate::dsl::engine::calls::Stepped),
 }
 
@@ -94,6 +96,7 @@ impl Actor {
             Machine::Global(machine) => machine.step(now),
             Machine::Stream(machine) => machine.step(now),
             Machine::Connector(machine) => machine.step(now),
+            Machine::Versions(machine) => machine.step(now),
             Machine::Calls(executor) => {
                 executor.run(now.elapsed);
                 Next::WaitUntil(executor.next_run().unwrap_or(Duration::MAX))

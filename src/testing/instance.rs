@@ -26,6 +26,7 @@ use crate::{
         restore::globals::GlobalRunner,
         shared::blueprint::Blueprint,
         startup::{Startup, session::client_id, steps::Steps},
+        versions::runner::VersionRunner,
     },
     state::{DiskCopy, MemoryDisk, StateEngine},
 };
@@ -333,6 +334,11 @@ impl Instance {
         }
         for (runner, flag) in ConnectorRunner::all::<WakeFlag>(&assembly.blueprint, &self.index.to_string())? {
             actors.push(Actor::new(runner.name().to_owned(), Machine::Connector(runner), flag));
+        }
+        if let Some(role) = assembly.blueprint.role.clone() {
+            let flag = Arc::new(WakeFlag::default());
+            let runner = VersionRunner::new(assembly.blueprint.clone(), role, flag.clone(), local_time(0, 0, 0));
+            actors.push(Actor::new(name("versions"), Machine::Versions(runner), flag));
         }
         actors.extend((self.topology.has_async() || self.external.is_some()).then_some(executor));
         Ok(Machines {

@@ -1,7 +1,9 @@
 //! What operators need to know in a *follower*, a version of a service that processes the journal of another one.
 use std::{cell::Cell, sync::Arc};
 
-use super::{Around, ProcessError, ProcessResult, RawRecord, SourceIndex, TaskContext, TaskGraph, WrappedRecord};
+use super::{
+    Around, ProcessError, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph, WrappedRecord,
+};
 use crate::serde::SerdeError;
 
 /// What a follower does with a record of its input. See [`Consumed::correct`](crate::stream::Consumed::correct).
@@ -24,8 +26,18 @@ pub(crate) struct Following {
     is_silent: Cell<bool>,
     /// Whether the current source record comes from a journal, so that another version has admitted it.
     pub(crate) is_admitted: Cell<bool>,
-    /// Set by a source if the current record must leave no trace, not even in the journal.
-    pub(crate) is_rejected: Cell<bool>,
+    pub(crate) admission: Cell<Admission>,
+}
+
+/// What a source has done with a record.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Admission {
+    /// The record leaves no trace, not even in the journal.
+    #[default]
+    Rejected,
+    Processed,
+    /// Only its request ID is kept, because the history of a warm start has counted it.
+    InHistory,
 }
 
 /// Wraps an operator with a side effect.
@@ -51,18 +63,41 @@ impl TaskGraph {
         self.context.following.is_silent.set(skips);
     }
 
-    /// Like [`process`](Self::process), and returns whether the record belongs in the journal.
+    /// Like [`process`](Self::process). For a record from a journal, `earlier` is what the other version did with it.
     pub fn admit(
         &self,
         source: SourceIndex,
         record: RawRecord<'_>,
         timestamp: i64,
-        is_from_journal: bool,
-    ) -> Result<bool, Box<ProcessError>> {
-        let following = &self.context.following;
-        following.is_admitted.set(is_from_journal);
-        following.is_rejected.set(timestamp < 0);
-        self.process(source, record, timestamp)?;
-        Ok(!following.is_rejected.get())
+        earlier: Option<Admission>,
+    ) -> Result<Admission, Box<ProcessError>> {
+        let cx = &*self.context;
+        cx.following.is_admitted.set(earlier.is_some());
+        cx.following.admission.set(Admission::Rejected);
+        if earlier == Some(Admission::InHistory) {
+            let (entry, headers) = (&self.entries[source.0 as usize], self.headers.borrow());
+            let record = RawRecord {
+                topic: Some(&entry.topic),
+                ..record
+            };
+            cx.enter_record(&entry.topic, &record, false);
+            record.headers.read_into(&headers);
+            entry.port.skip(
+                cx,
+                &record,
+                Skipped {
+                    timestamp,
+                    cut_over: timestamp,
+                    is_late: false,
+                },
+                &headers,
+            )?;
+        } else {
+            if timestamp >= 0 {
+                cx.following.admission.set(Admission::Processed);
+            }
+            self.process(source, record, timestamp)?;
+        }
+        Ok(cx.following.admission.get())
     }
 }

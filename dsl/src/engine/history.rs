@@ -56,6 +56,7 @@ impl SourceWrapper for AfterHistory {
             return self.inner.process(cx, raw, timestamp, headers);
         }
         let (cut_over, is_late) = (self.cut_over, raw.offset >= self.end_offset);
+        cx.following.admission.set(super::following::Admission::Rejected);
         self.inner.skip(
             cx,
             raw,

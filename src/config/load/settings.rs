@@ -109,6 +109,10 @@ settings! { |c, v|
         move_state_from [] = "none", "a name" => c.move_state_from = v.non_empty();
         /// Only checks whether that state can move, and stops.
         move_dry_run [] = "`false`", YES_OR_NO => c.move_dry_run = v.yes_or_no()?;
+        /// How long the admitted input is kept for other [versions](versions.md).
+        journal [] = "none", DURATION => c.journal = Some(v.duration()?);
+        /// The ID of the live version from whose journal a new application builds its state.
+        follow [] = "none", "a name" => c.follow = v.non_empty();
         /// Longest sleep of an idle thread.
         poll_interval ["poll.ms"] = "`100ms`", DURATION => c.poll_interval = v.duration()?;
         /// How long the state of a task that has moved stays on disk.

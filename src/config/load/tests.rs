@@ -40,7 +40,9 @@ pub(super) fn describe(c: &StreamsConfig) -> String {
             c.restore_batch_records,
             c.rewind_stream_time,
             &c.move_state_from,
-            c.move_dry_run
+            c.move_dry_run,
+            c.journal,
+            &c.follow
         ),
         c.poll_interval,
         c.repartition_purge_interval,

@@ -179,7 +179,9 @@ impl ConnectorRunner {
                 idle_producer: None,
             };
             let watermarks = match &plan {
-                Plan::Source(source) if source.limits_event_time => Some(WatermarkTracker::new(source, application_id)),
+                Plan::Source(source) if source.limits_event_time => {
+                    Some(WatermarkTracker::new(source, b.service_name()))
+                }
                 _ => None,
             };
             let runner = Self {
@@ -282,7 +284,11 @@ impl ConnectorRunner {
             .assignment()
             .partitions(subtopology, false)
             .collect();
-        if active.is_empty() {
+        let has_role = self.cx.blueprint.role.as_ref().is_none_or(|role| match &self.plan {
+            Plan::Source(source) => role.runs_source(&source.endpoint.name),
+            Plan::Sink(_) => role.is_live(),
+        });
+        if active.is_empty() || !has_role {
             return Ok(BTreeMap::new());
         }
         if now.elapsed >= self.refresh_at {

@@ -223,6 +223,24 @@ impl ConnectorSetup {
             .map(move |sink| (&*sink.group, format!("{other}-sink-{}", sink.endpoint.name)))
     }
 
+    /// Keeps the progress of sources and sinks under the name of a service, so that its versions continue each other's.
+    pub(crate) fn belong_to(&mut self, service: &str) {
+        service.clone_into(&mut self.config.application_id);
+        for sink in &mut self.sinks {
+            sink.group = format!("{service}-sink-{}", sink.endpoint.name);
+        }
+    }
+
+    pub(crate) fn source_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        self.sources.iter().map(|source| &source.endpoint)
+    }
+
+    pub(crate) fn keeps_last_value(&self, topic: &str) -> bool {
+        self.sinks
+            .iter()
+            .any(|sink| sink.endpoint.topic == topic && sink.options.adapter.keeps_last_value())
+    }
+
     pub(crate) fn has_sources(&self) -> bool {
         !self.sources.is_empty()
     }

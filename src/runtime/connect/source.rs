@@ -110,7 +110,7 @@ impl SourceWorker {
             status: statuses.register(key, &endpoint.description, now.elapsed),
             split: Split {
                 plan: plan.clone(),
-                application_id: cx.blueprint.config.application_id.clone(),
+                application_id: cx.blueprint.service_name().to_owned(),
                 key: plan.key(&name),
                 name,
                 partition: plan.options.partition_per_split.then_some(index as i32),
@@ -184,7 +184,13 @@ impl SourceWorker {
             }
             let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
             split.limits = TimeLimits::fetch(cx.admin.as_mut(), topic)?;
-            self.writer = Some(SourceWriter::new(&*b.cluster, &b.config, &split.key, topic, waker)?);
+            self.writer = Some(SourceWriter::new(
+                &*b.cluster,
+                &b.service_config(),
+                &split.key,
+                topic,
+                waker,
+            )?);
             self.claim = Some(Claim {
                 positions: PositionReader::new(&split.application_id, &split.key),
                 ids: BTreeMap::new(),

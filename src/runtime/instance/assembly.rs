@@ -295,6 +295,7 @@ impl StreamThreadFactory {
             waker,
             on_error: b.on_error.clone(),
             sources: b.sources.clone(),
+            role: b.role.clone(),
             key_routes: KeyRoutes::new(&b.topology, &b.config.application_id),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))

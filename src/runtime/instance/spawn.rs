@@ -27,6 +27,7 @@ use crate::{
             state_machine::{State, ThreadState},
             stop_flags::StopFlags,
         },
+        versions::runner::VersionRunner,
     },
 };
 
@@ -131,6 +132,7 @@ impl Instance {
             let name = runner.name().to_owned();
             services.push(spawn(&name, move || drive(clock, &waker, |now| runner.step(now)))?);
         }
+        services.extend(spawn_versions(&b, &name, clock)?);
         b.state.transition_to(State::Rebalancing);
         let controls = ThreadControls {
             wakers: Wakers::default(),
@@ -242,6 +244,18 @@ impl Drop for Closing {
         }
         CLOSING_INSTANCES.fetch_sub(1, SeqCst);
     }
+}
+
+fn spawn_versions(b: &Arc<Blueprint>, name: &str, clock: Clock) -> Result<Option<JoinHandle<()>>> {
+    let (b, Some(role)) = (b.clone(), b.role.clone()) else {
+        return Ok(None);
+    };
+    let thread = spawn(&format!("{name}-versions"), move || {
+        let waker = Arc::new(ThreadWaker::default());
+        let mut runner = VersionRunner::new(b, role, waker.clone(), clock.now());
+        drive(clock, &waker, |now| runner.step(now));
+    });
+    thread.map(Some)
 }
 
 fn join_service(thread: JoinHandle<()>) {

@@ -5,5 +5,6 @@ pub(crate) mod positions;
 pub(crate) mod retry;
 pub(crate) mod scan;
 pub(crate) mod spill;
+pub(crate) mod steps;
 pub(crate) mod wake;
 pub(crate) mod writer;

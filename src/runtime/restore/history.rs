@@ -66,7 +66,8 @@ impl HistoryInputs {
     ) -> Result<()> {
         let first = self.bounds(parts, &live.partition)?;
         let (offset, metadata) = live.committed.clone().unwrap_or_default();
-        if CommittedMetadata::decode(&metadata).partition_time >= cut_over {
+        let is_in_journal = parts.topology.inherited_since(&live.partition.topic).is_some();
+        if is_in_journal || CommittedMetadata::decode(&metadata).partition_time >= cut_over {
             return Ok(());
         }
         if offset < first

@@ -54,9 +54,25 @@ pub(crate) struct Blueprint {
     pub(crate) sources: Arc<SourceCounts>,
     /// The partition counts of the output topics.
     pub(crate) counts: Arc<KnownCounts>,
+    /// Present if the application is a version of a service.
+    pub(crate) role: Option<Arc<super::role::SharedRole>>,
 }
 
 impl Blueprint {
+    /// Returns the application ID under which sources and sinks keep their progress.
+    pub(crate) fn service_name(&self) -> &str {
+        self.role
+            .as_ref()
+            .map_or(&self.config.application_id, |role| &role.service)
+    }
+
+    /// Returns the settings with that ID.
+    pub(in crate::runtime) fn service_config(&self) -> StreamsConfig {
+        let mut config = (*self.config).clone();
+        self.service_name().clone_into(&mut config.application_id);
+        config
+    }
+
     pub(in crate::runtime) fn with_dead_letter_topics(&self, output: Output) -> Output {
         let of_sources = self
             .topology

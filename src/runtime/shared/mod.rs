@@ -7,6 +7,7 @@ pub(crate) mod ids;
 pub(crate) mod link;
 pub(crate) mod patterns;
 pub(crate) mod preparations;
+pub(crate) mod role;
 pub(super) mod routes;
 pub(crate) mod source_counts;
 pub(crate) mod stall;

@@ -9,9 +9,9 @@ mod inspect;
 mod plan;
 pub(crate) mod session;
 pub(crate) mod state_dir;
-pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
+mod version;
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,6 +24,7 @@ use plan::{Context, Plan};
 use session::{Session, client_id};
 use steps::Timer;
 
+pub(crate) use super::io::steps;
 use super::{
     connect::ConnectorSetup,
     control::takeover::{find_members_by_name, remove_member},
@@ -33,6 +34,7 @@ use super::{
         blueprint::{Blueprint, ErrorHandler},
         coarse_clock::CoarseClock,
         patterns::Patterns,
+        role::SharedRole,
         source_counts::SourceCounts,
         state_machine::StateMachine,
     },
@@ -72,6 +74,7 @@ impl Startup {
     pub(crate) async fn run(mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<Blueprint> {
         let (patterns, sources) = self.check_setup(timer, admin).await?;
         state_dir::bind_to_cluster(&self.engine, admin)?;
+        let version = self.inspect_version(timer, admin).await?;
         self.move_state(timer, admin, false).await?;
         let cluster = self.cluster.clone();
         let mut choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;
@@ -85,6 +88,10 @@ impl Startup {
             }
         };
         choice.log(&config);
+        if let Some(version) = &version {
+            let mut session = Session::new(timer, &*cluster, admin, &config)?;
+            session.retry(async |session| version.apply(session).await).await?;
+        }
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),
@@ -111,6 +118,7 @@ impl Startup {
             owners: Arc::default(),
             sources: Arc::new(sources),
             counts: Arc::default(),
+            role: version.map(|version| Arc::new(SharedRole::new(version.service))),
         })
     }
 
@@ -118,7 +126,11 @@ impl Startup {
     pub(crate) async fn dry_run(mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<DeploymentPlan> {
         self.config.move_dry_run = false;
         let (patterns, _) = self.check_setup(timer, admin).await?;
-        let state_move = match self.move_state(timer, admin, true).await {
+        let verdict = match self.inspect_version(timer, admin).await {
+            Ok(_) => self.move_state(timer, admin, true).await,
+            Err(error) => Err(error),
+        };
+        let state_move = match verdict {
             Err(error) if error.kind() != ErrorKind::TopologyChanged => return Err(error),
             verdict => verdict,
         };
@@ -137,6 +149,20 @@ impl Startup {
         let counts = sources::check(timer, admin, &self.topology, &self.config).await?;
         timer.repeat(|now| self.connectors.check_adapters(now)).await?;
         Ok((patterns, SourceCounts::new(counts)))
+    }
+
+    /// If the application has a journal, adapts it to its place in the service.
+    async fn inspect_version(&mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<Option<version::Registration>> {
+        let mut session = Session::new(timer, &*self.cluster, admin, &self.config)?;
+        let found = session
+            .retry(async |session| version::inspect(session, &self.topology, &self.connectors).await)
+            .await?;
+        if let Some(version) = &found {
+            self.topology = version.adapt(&self.topology);
+            self.warm_start.set_topology(&self.topology);
+            self.connectors.belong_to(&version.service);
+        }
+        Ok(found)
     }
 
     async fn move_state(&self, timer: &Timer, admin: &mut dyn Admin, checks_only: bool) -> Result<Option<String>> {

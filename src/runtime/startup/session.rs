@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use super::steps::Timer;
+pub(super) use super::steps::poll_to_completion;
 use crate::{
     cluster::{
         Admin, Cluster, GroupAdmin, GroupRequest, GroupResponse, Isolation, NoopWaker, OffsetToCommit, TopicPartition,
@@ -25,7 +26,6 @@ use crate::{
 
 /// The most offsets per commit. They form one record batch, which brokers limit to 1 MiB.
 pub(super) const BATCH_OFFSETS: usize = 200;
-const POLL: Duration = Duration::from_millis(2);
 const READ_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_mul(2);
 
 pub(super) type Offsets = BTreeMap<TopicPartition, OffsetToCommit>;
@@ -242,24 +242,5 @@ impl<'a> Session<'a> {
         // Start-up can be cancelled only at a pause.
         self.timer.pause(Duration::ZERO).await;
         poll_to_completion(self.timer, READ_TIMEOUT, || scan.next_batch()).await
-    }
-}
-
-/// Polls an operation until it ends, or makes no progress within `timeout`.
-pub(super) async fn poll_to_completion<T>(
-    timer: &Timer,
-    timeout: Duration,
-    mut poll: impl FnMut() -> AttemptResult<T>,
-) -> AttemptResult<T> {
-    let mut since = timer.now().elapsed;
-    loop {
-        match poll() {
-            Err(Failure::Unfinished(pause)) => {
-                timer.pause(pause).await;
-                since = timer.now().elapsed;
-            }
-            Err(Failure::Pending(_)) if timer.now().elapsed < since + timeout => timer.pause(POLL).await,
-            result => return result,
-        }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
         restore::updater::UpdaterHandle,
         shared::{
             blueprint::ErrorHandler, coarse_clock::CoarseClock, connectors::Connectors, link::MemberLink,
-            source_counts::SourceCounts, state_machine::StateMachine, stop_flags::StopFlags,
+            role::SharedRole, source_counts::SourceCounts, state_machine::StateMachine, stop_flags::StopFlags,
         },
     },
     state::{GlobalReader, StateEngine},
@@ -44,6 +44,7 @@ pub(crate) struct ThreadContext {
     pub(crate) waker: Arc<dyn Waker>,
     pub(crate) on_error: ErrorHandler,
     pub(crate) sources: Arc<SourceCounts>,
+    pub(crate) role: Option<Arc<SharedRole>>,
     pub(crate) key_routes: super::KeyRoutes,
 }
 

@@ -21,15 +21,15 @@ const LAYER_ORDERS: [(&str, &str); 6] = [
     ),
     (
         "src/",
-        "manual testing http streams handle queries client replay runtime metrics hosting connect config application_scope clock cluster",
+        "manual testing http streams handle versions queries client replay runtime metrics hosting connect config application_scope clock cluster",
     ),
     (
         "src/runtime/",
-        "startup instance stream control connect restore shared io",
+        "startup instance versions stream control connect restore shared io",
     ),
     (
         "src/runtime/startup/",
-        "tests apply plan inspect growth history facts session steps state_dir",
+        "tests apply plan inspect growth history facts version session state_dir",
     ),
 ];
 /// Exceptions for re-exports that keep an old public path after the item has moved to a higher layer. Each entry is

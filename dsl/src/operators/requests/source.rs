@@ -13,8 +13,8 @@ use super::{
 use crate::{
     engine::{
         DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SinkTopic, Skipped,
-        SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource, murmur2, partition_of_hash,
-        warnings::Throttle,
+        SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource, following::Admission, murmur2,
+        partition_of_hash, warnings::Throttle,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
@@ -117,7 +117,9 @@ where
     fn check(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, id: &[u8]) -> Result<(), String> {
         let mut address = Address::from_headers(headers, id);
         address.check_ids(id)?;
-        self.outbox.check(cx, &address)?;
+        if !cx.following.is_admitted.get() {
+            self.outbox.check(cx, &address)?;
+        }
         deadline(headers)?;
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         let (mut bytes, limit) = (length(raw.key) + length(raw.value), self.checks.max_bytes);
@@ -182,7 +184,13 @@ where
             .is_exact
             .then(|| digest(raw.value, self.checks.value.is_json()));
         let time = if raw.timestamp < 0 { timestamp } else { raw.timestamp };
-        let is_overdue = matches!(deadline(headers), Ok(Some(deadline)) if self.clock.has_passed(cx, deadline, time));
+        let is_overdue = !cx.following.is_admitted.get()
+            && matches!(deadline(headers), Ok(Some(deadline)) if self.clock.has_passed(cx, deadline, time));
+        match (is_overdue, is_in_history) {
+            (true, _) => cx.following.admission.set(Admission::Rejected),
+            (false, true) => cx.following.admission.set(Admission::InHistory),
+            (false, false) => {}
+        }
         if digest.is_some() || is_in_history || is_overdue {
             Arrival {
                 time,
@@ -210,6 +218,7 @@ where
 
     #[cold]
     fn send_error(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, reason: &str) -> ProcessResult {
+        cx.following.admission.set(Admission::Rejected);
         let id = request_id(headers).unwrap_or_default();
         let mut address = Address::from_headers(headers, &id);
         let reply = Reply::error(address.check_ids(&id).err().as_deref().unwrap_or(reason));
@@ -222,6 +231,16 @@ where
 
     #[cold]
     fn reject(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, reason: &str) -> ProcessResult {
+        if cx.following.is_admitted.get() {
+            let message = format!(
+                "the live version has admitted this request, but {reason}; to leave it out, use Consumed::correct"
+            );
+            return Err(ProcessError::new(
+                ProcessErrorKind::Deserialization,
+                &self.name,
+                message,
+            ));
+        }
         count_rejection(cx, &self.warning, reason);
         self.send_error(cx, raw, headers, reason)?;
         if self.inner.can_read(cx, raw) {

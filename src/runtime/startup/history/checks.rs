@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     cluster::{Isolation, TopicInfo},
-    dsl::engine::InternalTopic,
+    dsl::engine::{InternalTopic, Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
@@ -31,6 +31,7 @@ const RESET_ADVICE: &str = "run `millstream reset`, which also deletes what has 
 /// Checks that the source topic has all records from the cut-over on. Returns its partition count.
 pub(super) fn check_source_is_complete(
     session: &mut Session<'_>,
+    topology: &Topology,
     source: &str,
     cut_over: i64,
     wall_ms: i64,
@@ -43,7 +44,10 @@ pub(super) fn check_source_is_complete(
         )));
     }
     let bounds = session.bounds(&[source.to_owned()], Isolation::ReadUncommitted)?;
-    for (partition, range) in bounds.iter().filter(|(_, range)| range.start > 0) {
+    for (partition, range) in bounds
+        .iter()
+        .filter(|(_, range)| range.start > 0 && topology.inherited_since(source).is_none())
+    {
         if !history_covers_deleted(session.admin, partition, cut_over, wall_ms)? {
             return Err(Failure::Fatal(gap_error(partition, range.start, cut_over)));
         }

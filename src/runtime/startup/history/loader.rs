@@ -53,7 +53,7 @@ enum Stage {
 }
 
 pub(super) struct Loader {
-    topology: Topology,
+    pub(super) topology: Topology,
     config: Arc<StreamsConfig>,
     cluster: Arc<dyn Cluster>,
     pub(super) source: Arc<str>,
@@ -122,7 +122,13 @@ impl Loader {
             return Ok(false);
         }
         if self.history.is_some() {
-            checks::check_source_is_complete(session, &self.source, self.cut_over, session.timer.now().wall_ms)?;
+            checks::check_source_is_complete(
+                session,
+                &self.topology,
+                &self.source,
+                self.cut_over,
+                session.timer.now().wall_ms,
+            )?;
             self.overlap = Overlap::read(session, &self.topology, &self.source, self.cut_over).await?;
             if self.topology.history_plan().keeps_state_by_partition(&self.source) {
                 self.sample = KeySample::take(session, &self.source).await?;
@@ -268,7 +274,8 @@ impl Loader {
 
     /// Checks the source topic and creates the topics of the load. Returns the partition count.
     fn prepare(&mut self, session: &mut Session<'_>, has_begun: bool, now: Now) -> AttemptResult<i32> {
-        let partitions = checks::check_source_is_complete(session, &self.source, self.cut_over, now.wall_ms)?;
+        let partitions =
+            checks::check_source_is_complete(session, &self.topology, &self.source, self.cut_over, now.wall_ms)?;
         checks::create_topics(session, (&self.topic, partitions), has_begun)?;
         Ok(partitions)
     }

@@ -64,6 +64,10 @@ impl WarmStart {
         Ok(Self(plan.topics.iter().map(loader).collect()))
     }
 
+    pub(super) fn set_topology(&mut self, topology: &Topology) {
+        self.0.iter_mut().for_each(|loader| loader.topology = topology.clone());
+    }
+
     pub(super) async fn inspect(&mut self, session: &mut Session<'_>) -> AttemptResult<UnloadedHistories> {
         let mut unloaded = Vec::new();
         for loader in &mut self.0 {

@@ -29,6 +29,7 @@ const HEAD_OFFSETS: i64 = 200;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     History,
+    Journal,
     FirstRecord,
     Merged,
     Skipped,
@@ -39,6 +40,7 @@ impl Cause {
     fn text(self) -> &'static str {
         match self {
             Self::History => "its history has no more",
+            Self::Journal => "the followed journal has no more",
             Self::FirstRecord => "it has no earlier record",
             Self::Merged => "its earlier records did not reach them",
             Self::Skipped => "earlier records were deleted or are skipped; a warm start can supply them",
@@ -160,6 +162,9 @@ impl Source<'_> {
         let merged = processed
             .filter(|_| self.is_newly_merged)
             .map(|time| (time.saturating_add(1), Cause::Merged));
+        if let Some(since) = self.topology.inherited_since(self.topic.name()) {
+            return Ok(merged.max((Some(since) > cut_over).then_some((since, Cause::Journal))));
+        }
         let is_new = !self.is_known && processed.is_none() && cut_over.is_none();
         let partitions = session.partitions(&self.names)?;
         let continues = !is_new && partitions.iter().all(|p| committed.get(p).is_some_and(is_from_task));

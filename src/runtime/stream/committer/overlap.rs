@@ -56,6 +56,9 @@ impl Committer {
         is_regular_commit
             && is_healthy
             && is_quick
+            && !tasks
+                .running()
+                .any(|task| task.is_frozen() && task.logs.wants_reopening)
             && !tasks.is_commit_requested()
             && (!self.overlap.has_begun || used_bytes() < config.uncommitted_limit())
     }

@@ -39,6 +39,10 @@ pub(super) fn fetch(
             task.assign(input, consumer)?;
             task.asked_again(input);
         }
+        if let Some(made_progress) = task.fetch_journal(input, consumer, config.buffered_records, now)? {
+            work.made_progress |= made_progress;
+            continue;
+        }
         let Some(partition) = task.wanting(input, config.buffered_records) else {
             continue;
         };

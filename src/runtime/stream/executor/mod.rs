@@ -132,7 +132,7 @@ impl TaskExecutor {
                     work.wake_by(at);
                     continue;
                 }
-                if readiness < Readiness::Draining || task.graph().context().has_stale_versions() {
+                if readiness < Readiness::Draining || task.is_frozen() || task.graph().context().has_stale_versions() {
                     continue;
                 }
                 let is_interleaved = readiness == Readiness::Ready && self.interleaving.includes(id);

@@ -11,6 +11,7 @@ use crate::{
     error::Result,
     metrics::counters::add,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
+    task::order::version::Step,
 };
 
 const MARKER_INTERVAL: Duration = Duration::from_millis(100);
@@ -18,6 +19,22 @@ const MARKER_INTERVAL: Duration = Duration::from_millis(100);
 const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
 
 impl TaskExecutor {
+    /// Passes the role of a version to its tasks. Returns whether one has taken a step.
+    fn follow_role(&self, manager: &mut TaskManager) -> Result<bool> {
+        let Some(instruction) = self.cx.role.as_ref().map(|role| role.instruction()) else {
+            return Ok(false);
+        };
+        if let Step::Drain { clock, .. } = instruction.step {
+            self.cx.updater.horizon.observe_time(clock);
+        }
+        let mut has_changed = false;
+        for (task, readiness) in manager.runnable().slots.range(..).filter_map(|(_, task)| task) {
+            has_changed |= task.instruct(&instruction);
+            has_changed |= readiness > Readiness::Blocked && task.advance_version()?;
+        }
+        Ok(has_changed)
+    }
+
     /// Sends the markers that are due. Returns the deadline for the next commit, if other tasks are waiting for it.
     pub(in crate::runtime::stream) fn send_due_markers(
         &mut self,
@@ -64,6 +81,7 @@ impl TaskExecutor {
                 publishes |= config.exactly_once();
             }
         }
+        work.made_progress |= self.follow_role(manager)?;
         work.wake_by(now.elapsed + MARKER_INTERVAL);
         Ok(publishes.then(|| now.elapsed + PUBLISH_WITHIN))
     }

@@ -66,6 +66,8 @@ pub(super) struct TaskManager {
     preparation: PreparationState,
     /// Whether a commit is needed before its interval ends.
     commit_requested: bool,
+    /// In a version of a service, no task is opened until the role has been read after this ticket.
+    role_ticket: u64,
 }
 
 impl TaskManager {
@@ -92,6 +94,7 @@ impl TaskManager {
             corrupt_tasks: Vec::new(),
             preparation: PreparationState::default(),
             commit_requested: false,
+            role_ticket: 0,
             cx,
         }
     }
@@ -171,6 +174,9 @@ impl TaskManager {
         fail_point("assign.start");
         let span = recorder.record_rebalance_start(self.cx.index);
         let _within = span.enter();
+        if let Some(role) = &self.cx.role {
+            self.role_ticket = role.request(self.cx.index, self.cx.waker.clone());
+        }
         for id in lists.active {
             tracing::debug!(thread = self.cx.index, task = task_name(id), "task assigned");
             self.slots.entry(id).or_insert(Slot::Created);
@@ -299,6 +305,7 @@ impl TaskManager {
                 for partition in task.partitions() {
                     self.consumer.unassign(partition);
                 }
+                task.unassign_journals(self.consumer.as_mut());
                 let name = task.name().to_string();
                 let (database, closed) = task.close(clean);
                 if let Err(e) = closed {

@@ -52,6 +52,14 @@ impl TaskManager {
         if self.offset_fetch.is_some() || now.elapsed < self.resume_at || !self.expiry.has_coverage {
             return;
         }
+        if self
+            .cx
+            .role
+            .as_ref()
+            .is_some_and(|role| !role.is_confirmed(self.role_ticket))
+        {
+            return;
+        }
         let created = self.slots.iter().filter(|(_, s)| matches!(s, Slot::Created));
         let tasks: Vec<TaskId> = created.map(|(id, _)| *id).collect();
         let Some(identity) = self.link.shared.identity().filter(|_| !tasks.is_empty()) else {
@@ -263,6 +271,10 @@ impl TaskManager {
         task.start_timers(&collector);
         task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);
         task.start_history(&self.cx.topology, &opened.checked_logs.history_ends);
+        self.cx
+            .role
+            .iter()
+            .for_each(|role| _ = task.instruct(&role.instruction()));
         (0..task.inputs()).try_for_each(|input| task.assign(input, self.consumer.as_mut()))?;
         let changelogs = self.preparation.plan_changelogs(&mut task, opened.tables, &collector);
         Ok((task, changelogs))

@@ -96,7 +96,7 @@ impl TaskManager {
         for id in reopen {
             tracing::info!(
                 task = task_name(id),
-                "reopening the task because a source topic may have been recreated"
+                "reopening the task because a source topic may have been recreated, or its version was promoted"
             );
             self.restart_task(id);
             self.resume_at = now.elapsed + BACKOFF;

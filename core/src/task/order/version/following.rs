@@ -88,7 +88,7 @@ fn pass((position, mut cursor): Place, stored: &RawRecord<'_>, entry: &Entry<'_>
     let offset = entry.record.offset;
     (cursor.next, cursor.written_ms, cursor.gap_end) = (stored.offset + 1, stored.timestamp, 0);
     match entry.kind {
-        EntryKind::Record => (offset + 1, cursor),
+        EntryKind::Record | EntryKind::InHistory => (offset + 1, cursor),
         EntryKind::History => (offset + 1, Cursor { gap_end: -1, ..cursor }),
         EntryKind::Position => (offset, cursor),
         EntryKind::Gap => (

@@ -27,11 +27,13 @@ pub enum EntryKind {
     Record = 0,
     /// A record of a warm start. Its offset is one of a history topic.
     History = 1,
-    Position = 2,
+    /// A request that the history has counted. It is kept only so that its retries are recognized.
+    InHistory = 2,
+    Position = 3,
     /// The records up to the position were processed without a journal.
-    Gap = 3,
+    Gap = 4,
     /// The version has stopped here for a promotion. The timestamp identifies that step.
-    Seal = 4,
+    Seal = 5,
 }
 
 /// A record of a journal. The trailer is `offset(8) timestamp(8) kind and flags(1) magic(3)`, big-endian.
@@ -58,16 +60,17 @@ impl<'a> Entry<'a> {
         out.extend_from_slice(&timestamp.to_be_bytes());
         out.push(self.kind as u8 | key.map_or(NULL_KEY, |_| 0) | value.map_or(NULL_VALUE, |_| 0));
         out.extend_from_slice(&JOURNAL_MAGIC);
-        key.unwrap_or(&b"\xf7millstream\0\0\0\0"[..11 + self.kind as usize])
+        key.unwrap_or(&b"\xf7millstream\0\0\0\0\0"[..11 + self.kind as usize])
     }
 
     #[inline]
     pub fn read(stored: RawRecord<'a>) -> Option<Self> {
-        use EntryKind::{Gap, History, Position, Record, Seal};
+        use EntryKind::{Gap, History, InHistory, Position, Record, Seal};
         let (value, trailer) = stored.value?.strip_suffix(&JOURNAL_MAGIC)?.split_last_chunk::<17>()?;
         let (rest, flags) = (&mut &trailer[..], trailer[16]);
         Some(Self {
-            kind: *[Record, History, Position, Gap, Seal].get(usize::from(flags & !(NULL_KEY | NULL_VALUE)))?,
+            kind: *[Record, History, InHistory, Position, Gap, Seal]
+                .get(usize::from(flags & !(NULL_KEY | NULL_VALUE)))?,
             record: RawRecord {
                 key: stored.key.filter(|_| flags & NULL_KEY == 0),
                 value: (flags & NULL_VALUE == 0).then_some(value),
@@ -79,7 +82,7 @@ impl<'a> Entry<'a> {
     }
 
     pub fn is_marker(&self) -> bool {
-        !matches!(self.kind, EntryKind::Record | EntryKind::History)
+        matches!(self.kind, EntryKind::Position | EntryKind::Gap | EntryKind::Seal)
     }
 }
 

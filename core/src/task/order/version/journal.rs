@@ -4,7 +4,10 @@ use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
 use super::{Entry, EntryKind, VersionMarks, following::Buffered, marks::Cursor};
 use crate::{
     cluster::{ErrorClass, TopicPartition},
-    dsl::engine::{RawHeaders, RawRecord, TaskGraph, following::RawCorrector},
+    dsl::engine::{
+        RawHeaders, RawRecord, TaskGraph,
+        following::{Admission, RawCorrector},
+    },
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     state::Headers,
@@ -175,20 +178,25 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     };
     let (offset, partition) = (record.offset, input.partition.partition);
     let original = journal.buffered.front().and_then(|buffered| buffered.entry);
-    let is_admitted = match graph.admit(input.source, record, timestamp, original.is_some()) {
+    let earlier = original.map(|(kind, _)| match kind {
+        EntryKind::InHistory => Admission::InHistory,
+        _ => Admission::Processed,
+    });
+    let admission = match graph.admit(input.source, record, timestamp, earlier) {
         Err(e) if e.is_deferral() => return Ok(false),
         admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
     };
-    if is_admitted && input.cut_over.is_none_or(|cut_over| timestamp >= cut_over) {
-        let kind = if input.is_history {
-            EntryKind::History
-        } else {
-            EntryKind::Record
-        };
-        let (kind, written_ms) = original.unwrap_or((kind, journal.written_ms()));
+    let (kind, written_ms) = original.unwrap_or((EntryKind::Record, journal.written_ms()));
+    let kind = match admission {
+        Admission::Processed if input.is_history => Some(EntryKind::History),
+        Admission::Processed => Some(kind),
+        Admission::InHistory if kind != EntryKind::History => Some(EntryKind::InHistory),
+        Admission::InHistory | Admission::Rejected => None,
+    };
+    if let Some(kind) = kind {
         journal.mark_gap(partition)?;
         journal.writer.append(partition, &Entry { kind, record }, written_ms)?;
-        journal.last_entry = (kind == EntryKind::Record).then_some((offset + 1, written_ms));
+        journal.last_entry = (kind != EntryKind::History).then_some((offset + 1, written_ms));
     }
     input.advance(offset, timestamp);
     if let Some(Buffered { after, .. }) = journal.buffered.pop_front() {

@@ -75,9 +75,9 @@ pub(super) struct TaskVersion {
 }
 
 impl Task {
-    /// Applies an instruction unless the task already has it. The first call must follow [`start_history`](Self::start_history).
-    pub fn instruct(&mut self, instruction: &Arc<Instruction>) {
-        let Some(order) = &mut self.order else { return };
+    /// Applies an instruction, and returns whether it is new. The first call must follow [`start_history`](Self::start_history).
+    pub fn instruct(&mut self, instruction: &Arc<Instruction>) -> bool {
+        let Some(order) = &mut self.order else { return false };
         let version = order.version.get_or_insert_with(|| TaskVersion {
             instruction: Arc::default(),
             step: self
@@ -89,7 +89,7 @@ impl Task {
             awaits_reopening: false,
         });
         if version.instruction.generation >= instruction.generation {
-            return;
+            return false;
         }
         version.instruction = instruction.clone();
         let is_silent = instruction.follows.is_some();
@@ -116,6 +116,7 @@ impl Task {
             input.take_role(instruction, corrector.filter(|_| is_silent).cloned());
             input.stop_if_sealed(&instruction.step);
         }
+        true
     }
 
     /// Whether the task has drained, and must do nothing until it knows its next role.

@@ -7,13 +7,20 @@ use std::{
     future::poll_fn,
     ops::ControlFlow,
     rc::Rc,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use futures::future::LocalBoxFuture;
 
-use crate::{clock::Now, error::Result};
+use super::retry::{AttemptResult, Failure};
+use crate::{
+    clock::Now,
+    error::{Error, ErrorKind, Result},
+};
+
+const POLL: Duration = Duration::from_millis(2);
 
 pub(crate) struct Timer {
     clock: Box<dyn Fn() -> Now>,
@@ -65,4 +72,34 @@ impl<'a, T> Steps<'a, T> {
             Poll::Pending => Ok(ControlFlow::Continue(self.timer.pause.get())),
         }
     }
+}
+
+/// Polls an operation until it ends, or makes no progress within `timeout`.
+pub(in crate::runtime) async fn poll_to_completion<T>(
+    timer: &Timer,
+    timeout: Duration,
+    mut poll: impl FnMut() -> AttemptResult<T>,
+) -> AttemptResult<T> {
+    let mut since = timer.now().elapsed;
+    loop {
+        match poll() {
+            Err(Failure::Unfinished(pause)) => {
+                timer.pause(pause).await;
+                since = timer.now().elapsed;
+            }
+            Err(Failure::Pending(_)) if timer.now().elapsed < since + timeout => timer.pause(POLL).await,
+            result => return result,
+        }
+    }
+}
+
+/// Runs the steps in real time. Fails with `ShutdownRequested` once cancelled.
+pub(crate) fn complete<T>(mut steps: Steps<'_, T>, cancelled: &AtomicBool) -> Result<T> {
+    while !cancelled.load(Relaxed) {
+        match steps.step()? {
+            ControlFlow::Continue(pause) => std::thread::sleep(pause),
+            ControlFlow::Break(result) => return Ok(result),
+        }
+    }
+    Err(Error::new(ErrorKind::ShutdownRequested, "start-up was cancelled"))
 }

@@ -1,0 +1,170 @@
+//! Requests a promotion or retires a version. Each is one change of the service's record, so the caller may die at any time.
+use std::time::Duration;
+
+use super::{
+    log::Log,
+    service::{InDoubt, Outcome, Phase, Service, Switch, refusal},
+};
+use crate::{
+    cluster::Cluster,
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::{
+            retry::{AttemptResult, BACKOFF, Failure},
+            steps::Timer,
+        },
+    },
+};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) to: String,
+    pub(crate) force: Option<InDoubt>,
+    pub(crate) accepts_incomplete: bool,
+    pub(crate) timeout: Duration,
+}
+
+async fn retry<T>(timer: &Timer, mut attempt: impl AsyncFnMut() -> AttemptResult<T>) -> Result<T> {
+    let deadline = timer.now().elapsed + 3 * REQUEST_TIMEOUT;
+    loop {
+        match attempt().await {
+            Err(Failure::Retriable(_) | Failure::Pending(_)) if timer.now().elapsed < deadline => {
+                timer.pause(BACKOFF).await
+            }
+            outcome => return Ok(outcome?),
+        }
+    }
+}
+
+async fn open<'a>(timer: &'a Timer, cluster: &'a dyn Cluster, id: &str) -> Result<Log<'a>> {
+    retry(timer, async || Log::find(timer, cluster, id, id).await).await
+}
+
+pub(crate) async fn read(timer: &Timer, cluster: &dyn Cluster, id: &str) -> Result<Service> {
+    Ok(open(timer, cluster, id).await?.service)
+}
+
+impl Request {
+    /// Returns `None` if the version is live already.
+    pub(crate) async fn run(&self, timer: &Timer, cluster: &dyn Cluster) -> Result<Option<Outcome>> {
+        let (mut log, began) = (open(timer, cluster, &self.to).await?, timer.now());
+        let mut planned = log.service.clone();
+        self.add_to(&mut planned, began.wall_ms)?;
+        if planned.switch != log.service.switch {
+            retry(timer, async || self.check_members(&log)).await?;
+        }
+        // `update` calls the function again after its write. By then, the promotion may have ended.
+        let mut awaited: Option<i64> = None;
+        let mut change = |service: &mut Service| {
+            let has_ended = |outcome: &Outcome| awaited.is_some_and(|request| outcome.request >= request);
+            if !service.outcome.as_ref().is_some_and(has_ended) {
+                awaited = self.add_to(service, began.wall_ms)?;
+            }
+            Ok(())
+        };
+        retry(timer, async || log.update(&mut change).await).await?;
+        let Some(request) = awaited else { return Ok(None) };
+        while !log.outcomes.keys().any(|ended| *ended >= request) {
+            if timer.now().elapsed - began.elapsed > self.timeout {
+                log.cancel(request, "the command has timed out; see the log of that version")
+                    .await?;
+                break;
+            }
+            timer.pause(Duration::from_millis(50)).await;
+            retry(timer, async || log.poll()).await?;
+        }
+        match log.outcomes.range(request..).next().map(|(_, outcome)| outcome) {
+            Some(outcome) if outcome.to != self.to => {
+                Err(refusal(format!("the promotion of {} came first", outcome.to)))
+            }
+            Some(Outcome {
+                refusal: Some(cause), ..
+            }) => Err(refusal(format!("{} was not promoted: {cause}", self.to))),
+            Some(outcome) => Ok(Some(outcome.clone())),
+            None => Err(Error::new(
+                ErrorKind::Timeout,
+                format!("the promotion of {} continues in its instances", self.to),
+            )
+            .advised("see their log for what it waits for, and repeat the command to await its end")),
+        }
+    }
+
+    fn check_members(&self, log: &Log<'_>) -> AttemptResult {
+        let live = &log.service.live;
+        if !log.has_members(&self.to)? {
+            return Err(refusal(format!("{} has no running instance; start it", self.to)).into());
+        }
+        if self.force.is_none() && !log.has_members(live)? {
+            return Err(refusal(format!(
+                "the live version {live} has no running instance; start it, or force the promotion"
+            ))
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Returns the request to await, which may be an earlier one for the same version.
+    pub(crate) fn add_to(&self, service: &mut Service, now_ms: i64) -> Result<Option<i64>> {
+        let (to, from, mut copies_replies) = (&self.to, service.live.clone(), true);
+        let follows = service.version(to)?.follows.clone();
+        match service.switch.clone() {
+            None if from == *to => return Ok(None),
+            None => {}
+            Some(other) if other.phase == Phase::Prepare && other.expires_ms < now_ms => {}
+            Some(other)
+                if other.to == *to && (self.force.is_none() || other.force.is_some() || !other.can_cancel()) =>
+            {
+                return Ok(Some(other.request));
+            }
+            Some(other) if self.force.is_none() => {
+                return Err(refusal(format!("the promotion of {} is in progress", other.to)));
+            }
+            Some(other) if other.can_cancel() => {}
+            // That candidate has passed the point of no return, so it can neither follow nor go on.
+            Some(other) => {
+                copies_replies = other.phase < Phase::Publish;
+                service.retire(&other.to, format!("the forced promotion of {to} has replaced its own"));
+            }
+        }
+        let Some(follows) = follows.filter(|follows| follows.version == from) else {
+            return Err(refusal(format!(
+                "{to} does not follow the live version {from}; first promote the version that it follows"
+            )));
+        };
+        let saved_tables = match self.force {
+            None => service.version(&from)?.program.tables.clone(),
+            Some(_) => Vec::new(),
+        };
+        service.end_switch(Some(format!("a request for {to} has replaced it")));
+        service.switch = Some(Switch {
+            request: service.generation,
+            step: service.generation,
+            phase: Phase::Prepare,
+            from,
+            to: to.clone(),
+            force: self.force,
+            accepts_incomplete: self.accepts_incomplete,
+            copies_replies,
+            saved_tables,
+            published_tables: follows.tables,
+            expires_ms: now_ms.saturating_add(i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX)),
+            clock: 0,
+            remains: None,
+            in_doubt_from: None,
+        });
+        Ok(Some(service.generation))
+    }
+}
+
+/// Marks a version that nothing depends on as retired, which stops its instances.
+pub(crate) async fn retire(timer: &Timer, cluster: &dyn Cluster, id: &str) -> Result<()> {
+    let mut log = open(timer, cluster, id).await?;
+    log.service.check_unused(id)?;
+    let change = |service: &mut Service| {
+        service
+            .check_unused(id)
+            .map(|()| service.retire(id, "it was removed with `millstream retire`".to_owned()))
+    };
+    retry(timer, async || log.update(change).await).await
+}

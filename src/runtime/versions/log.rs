@@ -1,0 +1,237 @@
+//! Reads and changes the record of a service. Each change appends the whole record with the next generation. Only the first
+//! record of a generation counts, so a writer with an outdated view, such as a zombie, changes nothing.
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::service::{FORMAT, Outcome, Service, refusal, versions_topic};
+use crate::{
+    cluster::{
+        Admin, Cluster, Consumer, ConsumerConfig, Isolation, NoopWaker, Producer, ProducerConfig, ProducerRecord,
+        StartOffset, Step, TopicPartition, Waker,
+    },
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::{
+            retry::{AttemptResult, Failure, pending, retry_if_missing},
+            scan::{Ranges, ScanBatch},
+            steps::{Timer, poll_to_completion},
+            writer::resolve,
+        },
+    },
+};
+
+pub(in crate::runtime) struct Log<'a> {
+    pub(super) timer: &'a Timer,
+    pub(super) cluster: &'a dyn Cluster,
+    pub(super) admin: Box<dyn Admin>,
+    /// The application on whose behalf it reads.
+    pub(super) client: String,
+    pub(super) waker: Arc<dyn Waker>,
+    partition: TopicPartition,
+    consumer: Option<Box<dyn Consumer>>,
+    producer: Option<Box<dyn Producer>>,
+    next: i64,
+    /// The last record that has been read. Its generation is zero if there is none.
+    pub(in crate::runtime) service: Service,
+    pub(super) outcomes: BTreeMap<i64, Outcome>,
+}
+
+impl<'a> Log<'a> {
+    /// Opens the versions topic of the application `owner`.
+    pub(in crate::runtime) fn new(
+        timer: &'a Timer,
+        cluster: &'a dyn Cluster,
+        client: &str,
+        owner: &str,
+    ) -> Result<Self> {
+        Ok(Self {
+            timer,
+            cluster,
+            admin: cluster.admin(&format!("{client}-versions"))?,
+            client: client.to_owned(),
+            waker: Arc::new(NoopWaker),
+            partition: TopicPartition::new(versions_topic(owner), 0),
+            consumer: None,
+            producer: None,
+            next: 0,
+            service: Service::default(),
+            outcomes: BTreeMap::new(),
+        })
+    }
+
+    /// Reads the service of an application. It has no versions if there is none.
+    pub(in crate::runtime) async fn find(
+        timer: &'a Timer,
+        cluster: &'a dyn Cluster,
+        client: &str,
+        id: &str,
+    ) -> AttemptResult<Self> {
+        let mut log = Self::new(timer, cluster, client, id)?;
+        if !log
+            .admin
+            .partition_counts(&[versions_topic(id)], REQUEST_TIMEOUT)?
+            .is_empty()
+        {
+            log.refresh().await?;
+        }
+        if log.service.generation > 0 && log.service.name != id {
+            log = Self::new(timer, cluster, client, &log.service.name)?;
+            log.refresh().await?;
+        }
+        Ok(log)
+    }
+
+    /// Reads the records that have arrived.
+    pub(super) fn poll(&mut self) -> AttemptResult {
+        let mut consumer = match self.consumer.take() {
+            Some(consumer) => consumer,
+            None => {
+                let config = ConsumerConfig::new(format!("{}-versions", self.client), Isolation::ReadUncommitted);
+                let mut consumer = self.cluster.consumer_of(&self.client, &config, self.waker.clone())?;
+                consumer
+                    .assign(&self.partition, StartOffset::At(self.next))
+                    .map_err(retry_if_missing)?;
+                consumer
+            }
+        };
+        consumer.serve().map_err(retry_if_missing)?;
+        let mut range = self.next..i64::MAX;
+        while let Some(batch) =
+            ScanBatch::fetch(consumer.as_mut(), &self.partition, &mut range, 100).map_err(retry_if_missing)?
+        {
+            batch
+                .records()
+                .try_for_each(|record| self.apply(record.value.unwrap_or_default()))?;
+            self.next = range.start;
+        }
+        self.consumer = Some(consumer);
+        Ok(())
+    }
+
+    fn apply(&mut self, bytes: &[u8]) -> Result<()> {
+        let service = serde_json::from_slice::<Service>(bytes)
+            .ok()
+            .filter(|service| service.format == FORMAT);
+        let service = service.ok_or_else(|| {
+            refusal(format!(
+                "a record of {} is corrupt, or from a newer release",
+                self.partition.topic
+            ))
+        })?;
+        if service.generation == self.service.generation + 1 {
+            self.outcomes
+                .extend(service.outcome.clone().map(|outcome| (outcome.request, outcome)));
+            self.service = service;
+        }
+        Ok(())
+    }
+
+    /// Reads all records that were written before the call.
+    pub(super) async fn refresh(&mut self) -> AttemptResult {
+        let bounds = self.admin.offsets(
+            std::slice::from_ref(&self.partition),
+            Isolation::ReadUncommitted,
+            REQUEST_TIMEOUT,
+        );
+        let (_, end) = bounds.map_err(retry_if_missing)?.pop().unwrap_or_default();
+        poll_to_completion(self.timer, REQUEST_TIMEOUT, || {
+            self.poll()?;
+            (self.next >= end)
+                .then_some(())
+                .ok_or_else(|| pending(&format!("{} cannot be read to its end", self.partition.topic)))
+        })
+        .await
+    }
+
+    /// Applies `change` to the current record, which already has its next generation, until it changes nothing more.
+    pub(in crate::runtime) async fn update(
+        &mut self,
+        mut change: impl FnMut(&mut Service) -> Result<()>,
+    ) -> AttemptResult {
+        loop {
+            self.refresh().await?;
+            let unchanged = Service {
+                format: FORMAT,
+                generation: self.service.generation + 1,
+                ..self.service.clone()
+            };
+            let mut next = unchanged.clone();
+            change(&mut next)?;
+            if next == unchanged {
+                return Ok(());
+            }
+            self.append(&next).await?;
+        }
+    }
+
+    /// Tries to end a promotion, if it is still in progress and can be cancelled.
+    pub(super) async fn cancel(&mut self, request: i64, cause: &str) -> Result<()> {
+        let cancelled = self.update(|service| {
+            if service
+                .switch
+                .as_ref()
+                .is_some_and(|switch| switch.request == request && switch.can_cancel())
+            {
+                service.end_switch(Some(cause.to_owned()));
+            }
+            Ok(())
+        });
+        match cancelled.await {
+            Err(Failure::Fatal(error)) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn append(&mut self, service: &Service) -> AttemptResult {
+        let config = ProducerConfig::new(&format!("{}-versions", self.client), None, REQUEST_TIMEOUT);
+        let mut producer = self
+            .producer
+            .take()
+            .map_or_else(|| self.cluster.producer(&config, Arc::new(NoopWaker)), Ok)?;
+        let topic = poll_to_completion(self.timer, REQUEST_TIMEOUT, || {
+            resolve(producer.as_mut(), &self.partition.topic)
+        })
+        .await?;
+        let value = serde_json::to_vec(service).map_err(|e| Error::new(ErrorKind::IllegalState, e.to_string()))?;
+        producer.send(&ProducerRecord::new(topic, 0, None, Some(&value)))?;
+        poll_to_completion(self.timer, REQUEST_TIMEOUT, || match producer.poll_flush()? {
+            Step::Done(()) => Ok(()),
+            Step::Pending => Err(pending(&format!(
+                "a record of {} is not acknowledged",
+                self.partition.topic
+            ))),
+        })
+        .await?;
+        self.producer = Some(producer);
+        self.timer.pause(Duration::ZERO).await;
+        Ok(())
+    }
+
+    /// Returns the start offsets and high watermarks of those `topics` that exist, by partition.
+    pub(super) fn bounds(&mut self, topics: &[String]) -> AttemptResult<Ranges> {
+        let partitions = self
+            .admin
+            .partitions(topics, REQUEST_TIMEOUT)
+            .map_err(retry_if_missing)?;
+        if partitions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let bounds = self
+            .admin
+            .offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT)
+            .map_err(retry_if_missing)?;
+        Ok(partitions
+            .into_iter()
+            .zip(bounds.into_iter().map(|(first, end)| first..end))
+            .collect())
+    }
+
+    pub(super) fn has_members(&self, group: &str) -> AttemptResult<bool> {
+        let groups = self.cluster.group_admin(&format!("{}-versions", self.client))?;
+        let mut groups =
+            groups.ok_or_else(|| refusal("a promotion needs a cluster that implements Cluster::group_admin"))?;
+        Ok(groups
+            .members(group, REQUEST_TIMEOUT)?
+            .is_some_and(|group| !group.members.is_empty()))
+    }
+}

@@ -1,0 +1,151 @@
+//! What the committed offsets of a version say about its tasks.
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use super::{log::Log, service::Program};
+use crate::{
+    cluster::{GroupClient, GroupRequest, GroupResponse, NoopWaker, OffsetToCommit, TopicPartition},
+    error::Result,
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::{
+            retry::{AttemptResult, pending, retry_if_missing},
+            steps::poll_to_completion,
+        },
+    },
+    task::{
+        held_records, next_due_time,
+        order::{
+            processed_below,
+            version::{SourceOffsets, VersionMarks, journal_topic},
+        },
+    },
+};
+
+pub(super) struct InputProgress {
+    pub(super) log: Range<i64>,
+    /// The offset is -1 if there is none.
+    committed: OffsetToCommit,
+    pub(super) marks: VersionMarks,
+}
+
+impl InputProgress {
+    pub(super) fn processed(&self) -> i64 {
+        processed_below(self.committed.offset, &self.committed.metadata)
+    }
+
+    /// Returns a lower bound for the clock of the results that its task has yet to write.
+    pub(super) fn unfinished_from(&self) -> Option<i64> {
+        let has_records = self.processed().max(self.log.start) < self.log.end
+            || held_records(std::slice::from_ref(&self.committed)) > 0;
+        let records = has_records.then_some(self.marks.promise_ms);
+        records.into_iter().chain(next_due_time(&self.committed.metadata)).min()
+    }
+}
+
+pub(super) struct Progress {
+    pub(super) id: String,
+    group: Box<dyn GroupClient>,
+    pub(super) inputs: BTreeMap<TopicPartition, InputProgress>,
+}
+
+impl Progress {
+    pub(super) fn new(log: &Log<'_>, id: &str) -> Result<Self> {
+        let group = log
+            .cluster
+            .group(&format!("{}-versions", log.client), id, Arc::new(NoopWaker))?;
+        Ok(Self {
+            id: id.to_owned(),
+            group,
+            inputs: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn program(&self, log: &Log<'_>) -> Program {
+        log.service
+            .versions
+            .get(&self.id)
+            .map(|version| version.program.clone())
+            .unwrap_or_default()
+    }
+
+    /// Reads the offsets of all inputs. With `require_stable`, it fails while a transaction may still change one.
+    pub(super) async fn read(&mut self, log: &mut Log<'_>, require_stable: bool) -> AttemptResult {
+        let program = self.program(log);
+        let topics = Vec::from_iter(program.sources.into_iter().chain(program.repartition_topics));
+        let bounds = log.bounds(&topics)?;
+        let is_missing = |topic: &&String| bounds.iter().all(|(partition, _)| *partition.topic != ***topic);
+        if let Some(topic) = topics.iter().find(is_missing).filter(|_| !require_stable) {
+            return Err(pending(&format!("the topic {topic} is missing")));
+        }
+        let partitions = bounds.iter().map(|(partition, _)| partition.clone()).collect();
+        let request = self.group.send(GroupRequest::FetchOffsets {
+            identity: None,
+            partitions,
+            require_stable,
+        });
+        let poll = || {
+            self.group
+                .poll()
+                .filter(|(id, _)| *id == request)
+                .ok_or_else(|| pending("the group coordinator does not respond"))
+        };
+        let (_, response) = poll_to_completion(log.timer, REQUEST_TIMEOUT, poll).await?;
+        let mut offsets = match response.map_err(retry_if_missing)? {
+            GroupResponse::FetchOffsets(offsets) => offsets.into_iter().map(|o| (o.partition.clone(), o)).collect(),
+            _ => BTreeMap::new(),
+        };
+        let input = |(partition, log): (TopicPartition, _)| {
+            let committed = offsets
+                .remove(&partition)
+                .unwrap_or_else(|| OffsetToCommit::new(partition.clone(), -1, ""));
+            (
+                partition,
+                InputProgress {
+                    log,
+                    marks: VersionMarks::of_offset(&committed.metadata),
+                    committed,
+                },
+            )
+        };
+        self.inputs = bounds.into_iter().map(input).collect();
+        Ok(())
+    }
+
+    /// Succeeds once every task has completed a step.
+    pub(super) async fn require_step(&mut self, log: &mut Log<'_>, step: i64, what: &str) -> AttemptResult {
+        self.read(log, false).await?;
+        match self.inputs.iter().find(|(_, input)| input.marks.step < step) {
+            Some((TopicPartition { topic, partition }, _)) => Err(pending(&format!(
+                "the task of {} for {topic}-{partition} has not {what}",
+                self.id
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn clocks(&self) -> impl Iterator<Item = i64> {
+        self.inputs.values().map(|input| input.marks.clock_ms)
+    }
+
+    pub(super) fn offsets(&self, log: &Log<'_>) -> SourceOffsets {
+        let of_topic = |topic: String| {
+            let inputs = self.inputs.iter().filter(|(partition, _)| *partition.topic == *topic);
+            let offsets = inputs.map(|(_, input)| input.committed.offset).collect();
+            (topic, offsets)
+        };
+        self.program(log).sources.into_iter().map(of_topic).collect()
+    }
+
+    pub(super) fn journal_ends(&self, log: &mut Log<'_>) -> AttemptResult<SourceOffsets> {
+        let mut ends = SourceOffsets::new();
+        for source in self.program(log).sources {
+            let topic = journal_topic(&self.id, &source);
+            let bounds = log.bounds(std::slice::from_ref(&topic))?;
+            if bounds.is_empty() {
+                return Err(pending(&format!("the topic {topic} is missing")));
+            }
+            ends.insert(source, bounds.into_iter().map(|(_, range)| range.end).collect());
+        }
+        Ok(ends)
+    }
+}

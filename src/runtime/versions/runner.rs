@@ -1,0 +1,192 @@
+//! The thread of a version that follows the record of its service, and coordinates a promotion if that falls to this instance.
+use std::{
+    cell::{Cell, RefCell},
+    ops::ControlFlow,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{
+    coordinator::{self, patience},
+    log::Log,
+    service::{Phase, Service, Switch},
+};
+use crate::{
+    clock::Now,
+    cluster::Waker,
+    error::{Error, Result},
+    log_throttle,
+    runtime::{
+        Next, State,
+        io::{
+            retry::{AttemptResult, Failure},
+            steps::{Steps, Timer},
+        },
+        shared::{blueprint::Blueprint, role::SharedRole},
+    },
+};
+
+const INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) struct VersionRunner {
+    b: Arc<Blueprint>,
+    now: Rc<Cell<Now>>,
+    watcher: Steps<'static, ()>,
+    /// The promotion of this version, as the watcher has last seen it.
+    promotion: Rc<RefCell<Option<Switch>>>,
+    /// The request that is being coordinated, and when its next step is due.
+    coordinator: Option<(i64, Steps<'static, ()>, Duration)>,
+}
+
+impl VersionRunner {
+    pub(crate) fn new(b: Arc<Blueprint>, role: Arc<SharedRole>, waker: Arc<dyn Waker>, now: Now) -> Self {
+        let (now, promotion) = (Rc::new(Cell::new(now)), Rc::<RefCell<Option<Switch>>>::default());
+        let (clock, own, seen) = (now.clone(), b.clone(), promotion.clone());
+        role.set_reader(waker.clone());
+        let watcher = Steps::new(
+            move || clock.get(),
+            async move |timer| watch(timer, &own, &role, waker, &seen).await,
+        );
+        Self {
+            b,
+            now,
+            watcher,
+            promotion,
+            coordinator: None,
+        }
+    }
+
+    pub(crate) fn step(&mut self, now: Now) -> Next {
+        if self.b.stop.requested()
+            || self.b.stop.is_kill_requested()
+            || matches!(self.b.state.state(), State::PendingShutdown | State::PendingError)
+        {
+            return Next::Stopped;
+        }
+        self.now.set(now);
+        self.try_step(now.elapsed).unwrap_or_else(|error| {
+            tracing::error!(%error, "stopping the instance");
+            self.b.state.fail(error.that_ends());
+            self.b.stop.request();
+            Next::Stopped
+        })
+    }
+
+    fn try_step(&mut self, now: Duration) -> Result<Next> {
+        let ControlFlow::Continue(pause) = self.watcher.step()? else {
+            return Ok(Next::Stopped);
+        };
+        let first = self.b.topology.subtopologies().first().map_or(0, |part| part.id);
+        let has_first_task = |_: &Switch| {
+            self.b
+                .owners
+                .assignment()
+                .partitions(first, false)
+                .any(|partition| partition == 0)
+        };
+        let Some(switch) = self.promotion.borrow().clone().filter(has_first_task) else {
+            self.coordinator = None;
+            return Ok(Next::WaitUntil(now + pause));
+        };
+        self.coordinator.take_if(|(request, ..)| *request != switch.request);
+        let (_, steps, due) = self.coordinator.get_or_insert_with(|| {
+            let (clock, b, request) = (self.now.clone(), self.b.clone(), switch.request);
+            (
+                request,
+                Steps::new(
+                    move || clock.get(),
+                    async move |timer| coordinator::run(timer, &b, b.service_name(), &switch).await,
+                ),
+                now,
+            )
+        });
+        if now >= *due {
+            *due = steps
+                .step()?
+                .continue_value()
+                .map_or(Duration::MAX, |pause| now + pause);
+        }
+        Ok(Next::WaitUntil((*due).min(now + pause)))
+    }
+}
+
+async fn watch(
+    timer: &Timer,
+    b: &Blueprint,
+    role: &SharedRole,
+    waker: Arc<dyn Waker>,
+    promotion: &RefCell<Option<Switch>>,
+) -> Result<()> {
+    let id = &b.config.application_id;
+    let mut log = Log::new(timer, &*b.cluster, id, &role.service)?;
+    log.waker = waker;
+    let (mut generation, mut seen_at) = (0, Duration::ZERO);
+    loop {
+        let ticket = role.unconfirmed();
+        let read: AttemptResult = if ticket.is_some() {
+            log.refresh().await
+        } else {
+            log.poll()
+        };
+        match read {
+            Err(Failure::Fatal(error)) => return Err(error),
+            Err(failure) if log_throttle::left_out(id).is_some() => {
+                tracing::warn!(error = %Error::from(failure), "the role of this version cannot be read, so no task opens; retrying");
+            }
+            Err(_) => {}
+            Ok(()) => {
+                if std::mem::replace(&mut generation, log.service.generation) < generation {
+                    seen_at = timer.now().elapsed;
+                    publish(&log.service, b, role)?;
+                    promotion.replace(log.service.switch.clone().filter(|switch| switch.to == *id));
+                }
+                ticket.into_iter().for_each(|ticket| role.confirm(ticket));
+            }
+        }
+        // The coordinator gives a better reason, so it gets a head start. A dead candidate must not keep the service paused.
+        if let Some(switch) = log
+            .service
+            .switch
+            .as_ref()
+            .filter(|switch| switch.phase > Phase::Prepare && switch.can_cancel())
+            && timer.now().elapsed > seen_at + patience(&log.service) + Duration::from_secs(2)
+        {
+            let (request, cause) = (
+                switch.request,
+                format!("{} has not completed the switch in time; see its log", switch.to),
+            );
+            log.cancel(request, &cause).await?;
+        }
+        timer.pause(INTERVAL).await;
+    }
+}
+
+/// Passes the role to the other threads. Fails if the version is retired.
+fn publish(service: &Service, b: &Blueprint, role: &SharedRole) -> Result<()> {
+    let (id, switch) = (&b.config.application_id, service.switch.as_ref());
+    let version = service.version(id)?;
+    let (live, phase) = (&service.live, switch.map(|switch| switch.phase));
+    tracing::info!(
+        live,
+        candidate = switch.map(|switch| &switch.to),
+        ?phase,
+        "this version {}",
+        if live == id { "is live" } else { "follows" }
+    );
+    // The clock of a drain may need the watermarks of sources that a dead version no longer runs.
+    let runs_sources = live == id || switch.is_some_and(|switch| switch.to == *id && switch.remains.is_some());
+    let program = service
+        .versions
+        .get(live)
+        .map(|version| version.program.clone())
+        .unwrap_or_default();
+    let sources = b.connectors.sources.iter().map(|source| &source.endpoint);
+    let own = sources
+        .filter(|s| runs_sources || !(program.connectors.contains(&s.name) || program.sources.contains(&s.topic)));
+    role.publish(
+        service.instruction(id, version),
+        own.map(|source| source.name.clone()).collect(),
+    );
+    Ok(())
+}

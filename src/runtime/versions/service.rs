@@ -1,0 +1,246 @@
+//! The record of a service: its versions, their roles, and the promotion in progress. It is stored as JSON.
+#![allow(missing_docs, reason = "exported only for the command-line tool")]
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Error, ErrorKind},
+    task::order::version::{Instruction, SourceOffsets, Step},
+};
+
+pub(in crate::runtime) const FORMAT: u32 = 1;
+
+/// Returns the topic with the records of the service that this application began. That of a later version only names the service.
+pub fn versions_topic(application_id: &str) -> String {
+    format!("{application_id}-millstream-versions")
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    pub format: u32,
+    /// Of the records with one generation, the first counts.
+    pub generation: i64,
+    /// The ID of the first version. Sources and sinks keep their progress under it.
+    pub name: String,
+    pub live: String,
+    pub versions: BTreeMap<String, Version>,
+    pub switch: Option<Switch>,
+    /// How the last promotion has ended.
+    pub outcome: Option<Outcome>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// The generation at which it took its role.
+    pub role_since: i64,
+    /// The wall-clock time of that change.
+    pub role_since_ms: i64,
+    pub follows: Option<Follows>,
+    /// Why it must not run again.
+    pub retired: Option<String>,
+    pub program: Program,
+    /// What its first start has found, by source topic.
+    pub origins: BTreeMap<String, Origin>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Follows {
+    pub version: String,
+    /// Where it began in the journal of each source that both read.
+    pub starts: SourceOffsets,
+    /// The outputs whose rows it keeps.
+    pub tables: Vec<String>,
+}
+
+/// What other versions need to know about a version's topology and settings. Each start updates it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Program {
+    /// `i64::MAX` is for ever.
+    pub retention_ms: i64,
+    pub sources: BTreeSet<String>,
+    /// The sources whose journals are compacted.
+    pub source_tables: BTreeSet<String>,
+    pub repartition_topics: Vec<String>,
+    /// The outputs that are compacted, or whose sink keeps the last value of each key.
+    pub tables: Vec<String>,
+    /// The names of its sources of other systems.
+    pub connectors: BTreeSet<String>,
+    pub max_delay_ms: u64,
+    /// Whether it has ever had a correction.
+    pub corrects: bool,
+    /// Why it cannot be a follower.
+    pub obstacle: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Whether the source began in the journal of another version.
+    pub is_inherited: bool,
+    /// When the first of these journals began.
+    pub began_ms: i64,
+    /// Whether the version had processed records before its journal began.
+    pub has_gap: bool,
+    pub partitions: i32,
+    /// The version has every record from this time on.
+    pub whole_since: i64,
+    /// It lacks records before this time that the service has processed.
+    pub lost_before: Option<i64>,
+}
+
+/// What to do with the results that a dead version may or may not have written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum InDoubt {
+    /// The new version writes them, so consumers may get some from both versions.
+    Repeat,
+    /// The new version does not write them, so consumers may miss some.
+    Omit,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    /// The generation that has requested it.
+    pub request: i64,
+    pub from: String,
+    pub to: String,
+    pub force: Option<InDoubt>,
+    pub accepts_incomplete: bool,
+    /// False if `from` has not yet got the replies of its own predecessor.
+    pub copies_replies: bool,
+    /// The outputs whose rows are saved for `from`, and those that get the rows of `to`.
+    pub saved_tables: Vec<String>,
+    pub published_tables: Vec<String>,
+    /// The live version is not paused after this time.
+    pub expires_ms: i64,
+    pub phase: Phase,
+    /// The generation at which the phase began.
+    pub step: i64,
+    /// From the drain on: the last event time that belongs to `from`.
+    pub clock: i64,
+    /// If forced: the ends of the journals of `from`, and its source offsets.
+    pub remains: Option<(SourceOffsets, SourceOffsets)>,
+    /// If forced: the first event time whose results `from` may not have written.
+    pub in_doubt_from: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    /// The candidate is checked, while both versions run.
+    Prepare,
+    /// Both take no input, and report their clocks. If forced, the live version stops instead.
+    Pause,
+    /// Both process all input up to the highest of those clocks.
+    Drain,
+    /// The roles have changed. The new version gets the stored replies, and its tables are published.
+    Publish,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    pub request: i64,
+    pub to: String,
+    /// `None` if it has succeeded.
+    pub refusal: Option<String>,
+    pub clock: i64,
+    pub in_doubt_from: Option<i64>,
+}
+
+impl Switch {
+    /// Whether the old version can simply continue.
+    pub(super) fn can_cancel(&self) -> bool {
+        self.phase == Phase::Prepare || (self.force.is_none() && self.phase < Phase::Publish)
+    }
+}
+
+impl Service {
+    /// Ends the promotion in progress.
+    pub(super) fn end_switch(&mut self, refusal: Option<String>) {
+        if let Some(Switch {
+            request,
+            to,
+            clock,
+            in_doubt_from,
+            ..
+        }) = self.switch.take()
+        {
+            self.outcome = Some(Outcome {
+                request,
+                to,
+                refusal,
+                clock,
+                in_doubt_from,
+            });
+        }
+    }
+
+    pub(super) fn retire(&mut self, id: &str, cause: String) {
+        if let Some(version) = self.versions.get_mut(id) {
+            version.retired.get_or_insert(cause);
+        }
+    }
+
+    /// Fails unless the version and its topics may be removed.
+    pub fn check_unused(&self, id: &str) -> Result<(), Error> {
+        let mut running = self.versions.iter().filter(|(_, version)| version.retired.is_none());
+        let follower =
+            running.find(|(_, version)| version.follows.as_ref().is_some_and(|follows| follows.version == id));
+        let is_switching = self
+            .switch
+            .as_ref()
+            .is_some_and(|switch| switch.from == id || switch.to == id);
+        Err(refusal(match follower {
+            _ if !self.versions.contains_key(id) => format!("{id} is not a version of a service"),
+            _ if self.live == id => format!("{id} is live; first promote another version"),
+            _ if is_switching => format!("{id} takes part in a promotion; wait for its end"),
+            Some((follower, _)) => format!("{follower} follows {id}; retire that version first"),
+            None => return Ok(()),
+        }))
+    }
+
+    /// Returns a version that may run.
+    pub(in crate::runtime) fn version(&self, id: &str) -> Result<&Version, Error> {
+        let message = match self.versions.get(id).map(|version| (version, &version.retired)) {
+            Some((version, None)) => return Ok(version),
+            Some((_, Some(cause))) => format!("the version {id} is retired: {cause}"),
+            None => format!("{id} is not a version of a service, because it has not started with a journal"),
+        };
+        Err(Error::new(ErrorKind::TopologyChanged, message)
+            .advised("start the program under a new application ID, with journal() and follow(); see docs/versions.md"))
+    }
+
+    pub(super) fn instruction(&self, id: &str, version: &Version) -> Instruction {
+        let switch = self
+            .switch
+            .as_ref()
+            .filter(|switch| switch.from == id || switch.to == id);
+        let step = switch.map_or(Step::Run, |switch| match switch.phase {
+            Phase::Pause => Step::Pause(switch.step),
+            Phase::Drain => Step::Drain {
+                id: switch.step,
+                clock: switch.clock,
+                remains: switch.remains.clone(),
+            },
+            Phase::Publish if switch.to == id => Step::Hold,
+            Phase::Prepare | Phase::Publish => Step::Run,
+        });
+        Instruction {
+            application_id: id.to_owned(),
+            generation: self.generation,
+            role_since: version.role_since,
+            tables: version
+                .follows
+                .iter()
+                .flat_map(|follows| follows.tables.clone())
+                .collect(),
+            follows: version.follows.clone().map(|follows| (follows.version, follows.starts)),
+            step,
+        }
+    }
+}
+
+pub(in crate::runtime) fn refusal(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::TopologyChanged, message).advised("see docs/versions.md")
+}

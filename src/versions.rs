@@ -1,0 +1,117 @@
+//! Switches a service from one version to another.
+//!
+//! A *version* is an application with a [`journal`](crate::StreamsConfig::journal). One is live, and others
+//! [`follow`](crate::StreamsConfig::follow) it. `millstream promote` runs a [`Promotion`].
+use std::{ops::RangeInclusive, sync::atomic::AtomicBool, time::Duration};
+
+use crate::{
+    clock::Clock,
+    cluster::Cluster,
+    error::Result,
+    runtime::{
+        io::steps::{Steps, Timer, complete},
+        versions::command::Request,
+    },
+};
+#[doc(inline)]
+pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
+
+/// Makes a follower the live version. The version that was live then follows it, so a rollback is another promotion.
+///
+/// ```no_run
+/// use millstream::{prelude::*, versions::Promotion};
+///
+/// let cluster = StreamsConfig::new("tool").bootstrap_servers("localhost:9092").cluster()?;
+/// let promoted = Promotion::of("fraud-2").run(&cluster)?;
+/// assert_eq!(promoted.in_doubt, None);
+/// # Ok::<(), millstream::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Promotion(pub(crate) Request);
+
+/// The result of a [`Promotion`]. Times are event times, in milliseconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Promoted {
+    /// The clock up to which results belong to the old version, or `None` if the new one was live already.
+    pub clock: Option<i64>,
+    /// After a forced promotion, the clock times whose results may be repeated or missing, if there are any.
+    pub in_doubt: Option<RangeInclusive<i64>>,
+}
+
+impl Promotion {
+    /// Prepares the promotion of a running follower of the live version.
+    pub fn of(application_id: impl Into<String>) -> Self {
+        Self(Request {
+            to: application_id.into(),
+            force: None,
+            accepts_incomplete: false,
+            timeout: Duration::from_secs(300),
+        })
+    }
+
+    /// Replaces a live version that cannot run, however far the follower lags. That version is retired for good.
+    pub fn force(mut self, in_doubt: InDoubt) -> Self {
+        self.0.force = Some(in_doubt);
+        self
+    }
+
+    /// Promotes the follower even if its state depends on older input than the journal had.
+    pub fn accept_incomplete(mut self) -> Self {
+        self.0.accepts_incomplete = true;
+        self
+    }
+
+    /// Sets how long [`run`](Self::run) waits. Default: 5 minutes.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.0.timeout = timeout;
+        self
+    }
+
+    /// Requests the promotion, and blocks until it has ended. The instances carry it out, even if this process dies.
+    ///
+    /// # Errors
+    /// `TopologyChanged` gives the cause of a refusal; the roles are then unchanged. After `Timeout`, the promotion continues.
+    pub fn run(&self, cluster: &dyn Cluster) -> Result<Promoted> {
+        let outcome = block_on(async |timer| self.0.run(timer, cluster).await)?;
+        Ok(outcome.map_or_else(Promoted::default, |outcome| Promoted {
+            clock: Some(outcome.clock),
+            in_doubt: outcome.in_doubt_from.map(|from| from..=outcome.clock),
+        }))
+    }
+}
+
+fn block_on<T>(code: impl AsyncFnOnce(&Timer) -> Result<T>) -> Result<T> {
+    let clock = Clock::new();
+    complete(Steps::new(move || clock.now(), code), &AtomicBool::new(false))
+}
+
+/// For the command-line tool and the tests. Not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    use super::{Clock, Cluster, Promotion, Result, block_on};
+    use crate::runtime::versions::command;
+    pub use crate::{
+        runtime::versions::service::{
+            Follows, Origin, Outcome, Phase, Program, Service, Switch, Version, versions_topic,
+        },
+        task::order::version::{Entry, EntryKind, VersionMarks, Withheld, journal_topic, results_topic, rows_topic},
+    };
+
+    /// Reads the service of an application. It has no versions if the application has no journal.
+    pub fn service(cluster: &dyn Cluster, application_id: &str) -> Result<Service> {
+        block_on(async |timer| command::read(timer, cluster, application_id).await)
+    }
+
+    /// Returns the switch that a promotion would request or await, or `None` if the version is live.
+    pub fn plan(promotion: &Promotion, mut service: Service) -> Result<Option<Switch>> {
+        promotion.0.add_to(&mut service, Clock::new().now().wall_ms)?;
+        Ok(service.switch)
+    }
+
+    /// Stops the instances of a version for good.
+    pub fn retire(cluster: &dyn Cluster, application_id: &str) -> Result<()> {
+        block_on(async |timer| command::retire(timer, cluster, application_id).await)
+    }
+}
