@@ -13,6 +13,13 @@ use crate::support::{Output, SECRET, assert_fails};
 const TABLE: &str = "CREATE TABLE t (id text PRIMARY KEY, n int)";
 
 #[tokio::test]
+async fn an_abandoned_write_to_a_silent_server_closes_its_connection() {
+    let (server, _) = start(TABLE);
+    let sink_at = |port| Postgres::table(format!("postgres://postgres@127.0.0.1:{port}"), "t");
+    crate::harness::operation::abandoned_write_closes_its_connection(server.port(), sink_at).await;
+}
+
+#[tokio::test]
 async fn a_dropped_writer_cancels_its_statement() {
     let (mut server, url) = start(TABLE);
     let pooled = format!(

@@ -100,6 +100,10 @@ impl Sink for AnySink {
         self.0.describe()
     }
 
+    fn max_connections(&self) -> usize {
+        self.0.max_connections()
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         self.0.check().await
     }

@@ -99,6 +99,13 @@ async fn a_busy_redis_does_not_stop_a_sink_with_a_database_number() {
 }
 
 #[tokio::test]
+async fn an_abandoned_write_to_a_silent_server_closes_its_connection() {
+    let (server, _) = start();
+    let sink_at = |port| Redis::keys(format!("redis://127.0.0.1:{port}"), "t");
+    crate::harness::operation::abandoned_write_closes_its_connection(server.port(), sink_at).await;
+}
+
+#[tokio::test]
 async fn a_cluster_is_refused_by_name() {
     let bus = free_ports(1).unwrap()[0].to_string();
     let (_server, url) = start_with(&["--cluster-enabled", "yes", "--cluster-port", &bus]);
