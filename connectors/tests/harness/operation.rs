@@ -73,7 +73,7 @@ struct Run {
 impl Run {
     async fn start(
         partitions: i32,
-        backlog: u64,
+        backlog: Vec<(String, String)>,
         attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaStreamsBuilder,
     ) -> Self {
         let config = MemoryClusterConfig {
@@ -82,9 +82,7 @@ impl Run {
         };
         let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
         cluster.create_topics(&[INPUT], partitions).unwrap();
-        cluster
-            .write(INPUT, StringSerde, StringSerde, (0..backlog).map(record))
-            .unwrap();
+        cluster.write(INPUT, StringSerde, StringSerde, backlog).unwrap();
         let (topology, outage, dir) = (
             StreamsBuilder::new(),
             Arc::new(Outage::default()),
@@ -183,7 +181,7 @@ pub(crate) async fn source<S: SourceSystem>() {
     let (mut system, opened) = (S::start().await, Arc::new(AtomicUsize::new(0)));
     system.limit_deliveries().await;
     let source = source_options(Counted(S::source(system.url()), opened.clone()));
-    let run = Run::start(1, 0, |app| app.source(INPUT, source)).await;
+    let run = Run::start(1, Vec::new(), |app| app.source(INPUT, source)).await;
     run.app.until_caught_up(TIMEOUT).await.unwrap();
     let readers = opened.load(Relaxed);
     run.outage.0.store(true, Relaxed);
@@ -199,7 +197,7 @@ pub(crate) async fn sink<S: SinkSystem>() {
     let sink = S::sink(system.url());
     let limit = sink.max_connections();
     let sink = SinkOptions::new(Counted(sink, opened.clone())).max_connections(limit.min(4));
-    let run = Run::start(24, 500, |app| app.sink(INPUT, sink)).await;
+    let run = Run::start(24, (0..500).map(record).collect(), |app| app.sink(INPUT, sink)).await;
     run.app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(sorted(system.read_back().await), Vec::from_iter(0..500));
     assert!(opened.load(Relaxed) <= limit, "{opened:?} connections");
@@ -208,7 +206,9 @@ pub(crate) async fn sink<S: SinkSystem>() {
 /// `take` consumes what the queue has. It is first called when the queue is full.
 pub(crate) async fn drains_into_a_bounded_queue(sink: impl Sink, mut take: impl AsyncFnMut() -> Vec<String>) {
     const RECORDS: usize = 10_000;
-    let run = Run::start(2, RECORDS as u64, |app| app.sink(INPUT, sink)).await;
+    // Few keys are the hard case, because a record that overtakes one of its key is repeated.
+    let backlog = (0..RECORDS as u64).map(|n| (record(n % 7).0, record(n).1));
+    let run = Run::start(2, backlog.collect(), |app| app.sink(INPUT, sink)).await;
     let error = run.until_errors(1).await;
     assert!(error.contains("full"), "{error}");
     let (start, mut received) = (Instant::now(), Vec::new());
@@ -250,7 +250,7 @@ pub(crate) async fn abandoned_write_closes_its_connection<S: Sink>(port: u16, si
 pub(crate) async fn catches_up_under_steady_input(source: impl Source, mut publish: impl FnMut(Vec<String>) + Send) {
     const BACKLOG: u64 = 300;
     publish((0..BACKLOG).map(|n| record(n).1).collect());
-    let run = Run::start(1, 0, |app| app.source(INPUT, source_options(source))).await;
+    let run = Run::start(1, Vec::new(), |app| app.source(INPUT, source_options(source))).await;
     let (is_done, runtime) = (AtomicBool::new(false), tokio::runtime::Handle::current());
     let caught_up = std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -1,7 +1,10 @@
 //! Bounded queues, control headers, streams and a silent server. The cases share one server.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
 use amqprs::FieldValue;
-use millstream::connect::SourceOptions;
+use millstream::connect::{Source, SourceOptions};
 use millstream_connectors::RabbitMq;
 use millstream_test_broker::RabbitServer;
 
@@ -10,6 +13,7 @@ use crate::harness::operation::{abandoned_write_closes_its_connection, drains_in
 use crate::support::{
     Output,
     application::{Application, TOPIC},
+    limit,
 };
 
 fn url(port: u16) -> String {
@@ -34,6 +38,7 @@ async fn adapters_handle_ordinary_failures() {
         let take = async || client.take(kind).await.into_iter().map(|(.., body)| body).collect();
         drains_into_a_bounded_queue(RabbitMq::exchange(&own_url, kind).routing_key("a"), take).await;
     }
+    a_slow_consumer_gets_all_records(&own_url, "classic").await;
     abandoned_write_closes_its_connection(server.port(), |port| RabbitMq::exchange(url(port), "amq.fanout")).await;
 }
 
@@ -71,4 +76,29 @@ async fn control_headers_affect_neither_source_nor_sink(client: &Client, url: &s
     let (_, properties, _) = client.take("out").await.remove(0);
     let has = |name: &str| properties.headers().unwrap().get(&name.try_into().unwrap()).is_some();
     assert_eq!(["CC", "x-stream-offset", "x-trace"].map(has), [false, false, true]);
+}
+
+/// The consumer takes at most 200 messages a second, so the queue stays full.
+async fn a_slow_consumer_gets_all_records(url: &str, queue: &str) {
+    let (app, values) = (Application::new(), Vec::from_iter((0..1000).map(|n| n.to_string())));
+    app.write(&Vec::from_iter(values.iter().map(|value| ("a", value.as_str()))));
+    let _instance = app
+        .start(app.builder().sink(TOPIC, RabbitMq::exchange(url, queue)))
+        .await
+        .unwrap();
+    let mut reader = RabbitMq::queue(url, queue)
+        .prefetch(10)
+        .open(queue, None)
+        .await
+        .unwrap();
+    let (start, mut bodies, mut count) = (Instant::now(), BTreeSet::new(), 0);
+    while bodies.len() < 1000 && start.elapsed().as_secs() < 75 {
+        let batch = reader.read(limit(10)).await.unwrap();
+        count += batch.messages.len();
+        bodies.extend(batch.messages.into_iter().map(|message| message.value));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        reader.acknowledge().await.unwrap();
+    }
+    eprintln!("{} records of one key in {count} messages", bodies.len());
+    assert!(bodies.len() == 1000 && count < 1500);
 }
