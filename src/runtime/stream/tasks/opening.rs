@@ -271,10 +271,9 @@ impl TaskManager {
         task.start_timers(&collector);
         task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);
         task.start_history(&self.cx.topology, &opened.checked_logs.history_ends);
-        self.cx
-            .role
-            .iter()
-            .for_each(|role| _ = task.instruct(&role.instruction()));
+        if let Some(role) = &self.cx.role {
+            task.instruct(&role.instruction());
+        }
         (0..task.inputs()).try_for_each(|input| task.assign(input, self.consumer.as_mut()))?;
         let changelogs = self.preparation.plan_changelogs(&mut task, opened.tables, &collector);
         Ok((task, changelogs))

@@ -1,0 +1,199 @@
+//! Registers an application with a journal as a *version* of a service: the first as the live one, any other as its follower.
+//! A version that is registered keeps its stored role, whatever `follow` says.
+mod origins;
+mod topics;
+
+use std::collections::btree_map::Entry;
+
+use origins::{inherit, own_origin};
+use topics::{describe, own_topics};
+
+use super::session::Session;
+use crate::{
+    cluster::TopicInfo,
+    dsl::engine::Topology,
+    error::{Error, ErrorKind},
+    runtime::{
+        REQUEST_TIMEOUT,
+        connect::ConnectorSetup,
+        io::{
+            manifests::create_topic,
+            retry::{AUTHORIZATION_ERRORS, AttemptResult},
+        },
+        versions::{
+            log::Log,
+            service::{Program, Service, Version, refusal, versions_topic},
+        },
+    },
+    task::CommittedMetadata,
+};
+
+pub(super) struct Registration {
+    pub(super) service: String,
+    version: Version,
+    topics: Vec<TopicInfo>,
+}
+
+/// Returns `None` for an application without a journal. Writes nothing.
+pub(super) async fn inspect(
+    session: &mut Session<'_>,
+    topology: &Topology,
+    connectors: &ConnectorSetup,
+) -> AttemptResult<Option<Registration>> {
+    let (config, id) = (session.config, &session.config.application_id);
+    let Some(retention) = config.journal else {
+        return require_no_version(session, topology).map(|()| None);
+    };
+    if let Some(obstacle) = topology.journal_obstacle() {
+        return Err(Error::new(
+            ErrorKind::Configuration,
+            format!("the application cannot keep a journal: {obstacle}"),
+        )
+        .into());
+    }
+    let program = describe(session, topology, connectors, retention)?;
+    let topics = own_topics(session, topology, &program)?;
+    // Read the offsets first. If another instance has committed them, its registration is then visible.
+    let committed = session
+        .last_committed(&Vec::from_iter(program.sources.iter().cloned()))
+        .await?;
+    let has_run = committed
+        .values()
+        .any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0);
+    let mut service = Log::find(session.timer, session.cluster, id, id).await?.service;
+    let mut version = Version {
+        role_since_ms: session.timer.now().wall_ms,
+        program,
+        ..Version::default()
+    };
+    if service.versions.contains_key(id) {
+        version = Version {
+            program: version.program,
+            ..service.version(id)?.clone()
+        };
+    } else if let Some(leader) = &config.follow {
+        service = Log::find(session.timer, session.cluster, id, leader).await?.service;
+        if has_run {
+            return Err(refusal(format!(
+                "{id} has processed input, so it cannot begin to follow; use a new application ID"
+            ))
+            .into());
+        }
+        inherit(session, topology, (&service, leader), &mut version).await?;
+    } else if service.generation > 0 {
+        return Err(refusal(format!(
+            "{id} has begun to register as a follower; start it with follow(\"{}\")",
+            service.live
+        ))
+        .into());
+    } else {
+        service.name.clone_from(id);
+    }
+    for topic in version.program.sources.clone() {
+        if let Entry::Vacant(entry) = version.origins.entry(topic.clone()) {
+            entry.insert(own_origin(session, topology, &topic, has_run || config.move_state_from.is_some()).await?);
+        }
+    }
+    if version.follows.is_some() {
+        check_follower(&service, &version, connectors)?;
+    }
+    Ok(Some(Registration {
+        service: service.name,
+        version,
+        topics,
+    }))
+}
+
+/// A version that started without its journal would ignore its role, and write beside the live one.
+fn require_no_version(session: &mut Session<'_>, topology: &Topology) -> AttemptResult {
+    let topic = [versions_topic(&session.config.application_id)];
+    let found = match topology
+        .event_time()
+        .is_exact()
+        .then(|| session.admin.partition_counts(&topic, REQUEST_TIMEOUT))
+    {
+        Some(Err(error)) if AUTHORIZATION_ERRORS.contains(&error.code) => None,
+        found => found.transpose()?.and_then(|mut found| found.pop()),
+    };
+    found.map_or(Ok(()), |(topic, _)| {
+        Err(refusal(format!(
+            "{topic} makes the application a version of a service, so it needs journal()"
+        ))
+        .into())
+    })
+}
+
+fn check_follower(service: &Service, version: &Version, connectors: &ConnectorSetup) -> Result<(), Error> {
+    let live = service
+        .versions
+        .get(&service.live)
+        .map(|live| live.program.clone())
+        .unwrap_or_default();
+    let mut sources = connectors.source_endpoints();
+    let unknown =
+        sources.find(|source| live.sources.contains(&source.topic) && !live.connectors.contains(&source.name));
+    let unknown = unknown.map(|s| {
+        format!(
+            "its source {} would write to {}, which the live version reads; add it after the promotion",
+            s.name, s.topic
+        )
+    });
+    let obstacle = version.program.obstacle.clone().or(unknown);
+    obstacle.map_or(Ok(()), |obstacle| {
+        Err(refusal(format!("the application cannot follow: {obstacle}")))
+    })
+}
+
+impl Registration {
+    pub(super) fn adapt(&self, topology: &Topology) -> Topology {
+        let inherited = self.version.origins.iter().filter(|(_, origin)| origin.is_inherited);
+        topology.as_version(
+            inherited
+                .map(|(topic, origin)| (topic.clone(), origin.whole_since))
+                .collect(),
+        )
+    }
+
+    /// Creates the version's topics, and records it. Of several instances, the first decides where a follower starts.
+    pub(super) async fn apply(&self, session: &mut Session<'_>) -> AttemptResult {
+        let id = &session.config.application_id;
+        for topic in &self.topics {
+            create_topic(session.admin, topic.clone())?;
+        }
+        let mut log = Log::new(session.timer, session.cluster, id, id)?;
+        let name_service = |service: &mut Service| {
+            service.name.clone_from(&self.service);
+            Ok(())
+        };
+        if self.service != *id {
+            log.update(name_service).await?;
+            log = Log::new(session.timer, session.cluster, id, &self.service)?;
+        }
+        let own = &self.version;
+        log.update(|service| {
+            if service.versions.is_empty() {
+                (service.name, service.live) = (id.clone(), id.clone());
+            }
+            let stored = service.versions.entry(id.clone()).or_insert_with(|| Version {
+                role_since: service.generation,
+                ..own.clone()
+            });
+            if (stored.program.retention_ms, &stored.program.source_tables)
+                != (own.program.retention_ms, &own.program.source_tables)
+            {
+                for topic in &self.topics {
+                    session
+                        .admin
+                        .set_topic_configs(&topic.name, &topic.configs, REQUEST_TIMEOUT)?;
+                }
+            }
+            stored.program = Program {
+                corrects: stored.program.corrects || own.program.corrects,
+                ..own.program.clone()
+            };
+            stored.origins = own.origins.clone().into_iter().chain(stored.origins.clone()).collect();
+            Ok(())
+        })
+        .await
+    }
+}

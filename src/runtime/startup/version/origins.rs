@@ -1,0 +1,143 @@
+//! Finds where the input of a new version begins, and what the followed journal no longer has.
+use std::collections::BTreeMap;
+
+use crate::{
+    cluster::Isolation,
+    dsl::{engine::Topology, topology::manifest::Manifest},
+    runtime::{
+        io::retry::{AttemptResult, pending},
+        startup::session::{Session, count_in},
+        versions::service::{Follows, Origin, Service, Version, refusal},
+    },
+    task::order::version::journal_topic,
+};
+
+/// What a topic retains.
+struct Head {
+    starts: Vec<i64>,
+    /// If records have been deleted, the time from which all partitions are whole.
+    deleted_before: Option<i64>,
+    earliest: i64,
+}
+
+async fn head(session: &mut Session<'_>, topic: &str) -> AttemptResult<Head> {
+    let (bounds, now) = (
+        session.bounds(&[topic.to_owned()], Isolation::ReadUncommitted)?,
+        session.timer.now().wall_ms,
+    );
+    if count_in(&bounds, topic) == 0 {
+        return Err(pending(&format!("the topic {topic} is missing")));
+    }
+    let ranges = Vec::from_iter(
+        bounds
+            .into_iter()
+            .map(|(partition, all)| (partition, all.start..all.end.min(all.start + 20))),
+    );
+    let mut times = vec![None; ranges.len()];
+    let read = session.read(&ranges, Isolation::ReadUncommitted, |index, record| {
+        times[index].get_or_insert(record.timestamp);
+        Ok(())
+    });
+    read.await?;
+    let cut = ranges.iter().zip(&times).filter(|((_, range), _)| range.start > 0);
+    Ok(Head {
+        deleted_before: cut.map(|(_, time)| time.unwrap_or(now).saturating_add(1)).max(),
+        earliest: times.into_iter().flatten().fold(now, i64::min),
+        starts: ranges.iter().map(|(_, range)| range.start).collect(),
+    })
+}
+
+/// Returns the origin of a source that the version reads directly.
+pub(super) async fn own_origin(
+    session: &mut Session<'_>,
+    topology: &Topology,
+    topic: &str,
+    has_gap: bool,
+) -> AttemptResult<Origin> {
+    let (source, history) = (head(session, topic).await?, topology.history_plan());
+    let cut_over = history.cut_over.filter(|_| history.topics.contains(topic));
+    Ok(Origin {
+        began_ms: session.timer.now().wall_ms,
+        has_gap,
+        partitions: source.starts.len() as i32,
+        whole_since: cut_over.or(source.deleted_before).unwrap_or(source.earliest),
+        ..Origin::default()
+    })
+}
+
+/// Makes a new version follow the journals of `leader` from their start.
+pub(super) async fn inherit(
+    session: &mut Session<'_>,
+    topology: &Topology,
+    (service, leader): (&Service, &String),
+    version: &mut Version,
+) -> AttemptResult {
+    let Some(live) = service.versions.get(leader).filter(|_| service.live == *leader) else {
+        return Err(refusal(match service.generation {
+            0 => format!("{leader} cannot be followed, because it has no journal; deploy it with journal() first"),
+            _ => format!(
+                "a new version must follow the live one, which is {}, not {leader}",
+                service.live
+            ),
+        })
+        .into());
+    };
+    let manifest = session.manifest(leader).await?.get().cloned().unwrap_or_default();
+    let mut starts = BTreeMap::new();
+    for topic in version.program.sources.intersection(&live.program.sources) {
+        let journal = head(session, &journal_topic(leader, topic)).await?;
+        let origin = inherited_origin(session, topology, (live, &manifest), topic, &journal).await?;
+        version.origins.insert(topic.clone(), origin);
+        starts.insert(topic.clone(), journal.starts);
+    }
+    version.follows = Some(Follows {
+        version: leader.clone(),
+        starts,
+        tables: version.program.tables.clone(),
+    });
+    Ok(())
+}
+
+async fn inherited_origin(
+    session: &mut Session<'_>,
+    topology: &Topology,
+    (live, manifest): (&Version, &Manifest),
+    topic: &str,
+    journal: &Head,
+) -> AttemptResult<Origin> {
+    let (source, history) = (head(session, topic).await?, topology.history_plan());
+    let (before, partitions) = (
+        live.origins.get(topic).copied().unwrap_or_default(),
+        source.starts.len() as i32,
+    );
+    if before.partitions < partitions && topology.placed_inputs().any(|input| **input.topic.name() == *topic) {
+        let message = format!(
+            "{topic} has gained partitions, so a key has records in several; read it with Consumed::repartition()"
+        );
+        return Err(refusal(message).into());
+    }
+    // What the live version processed before its journal began comes from the source, which has no history.
+    let known = manifest.whole_since.get(topic).copied();
+    let had_history = manifest.history.contains_key(topic) || known.is_some_and(|known| known < before.whole_since);
+    let deleted = source.deleted_before.map(|time| time.min(before.began_ms));
+    let gap = deleted
+        .max(had_history.then_some(before.whole_since))
+        .filter(|_| before.has_gap);
+    let compacted = session.timer.now().wall_ms - live.program.retention_ms;
+    let compacted = (compacted > before.began_ms && live.program.source_tables.contains(topic)).then_some(compacted);
+    let lost = before.lost_before.max(journal.deleted_before).max(gap).max(compacted);
+    let cut_over = history.cut_over.filter(|_| history.topics.contains(topic));
+    if let Some((lost, cut_over)) = lost.zip(cut_over).filter(|(lost, cut_over)| lost > cut_over) {
+        let message =
+            format!("the journal of {topic} begins at {lost}, after the cut-over {cut_over}; export a newer history");
+        return Err(refusal(message).into());
+    }
+    Ok(Origin {
+        is_inherited: true,
+        began_ms: before.began_ms,
+        has_gap: false,
+        partitions,
+        whole_since: known.unwrap_or(before.whole_since).max(lost.max(cut_over).unwrap_or(0)),
+        lost_before: lost.filter(|_| cut_over.is_none()),
+    })
+}
