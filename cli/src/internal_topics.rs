@@ -1,5 +1,8 @@
 //! Recognizes the internal topics of an application by their names.
-use millstream::dsl::topology::{HistoryPlan, manifest};
+use millstream::{
+    dsl::topology::{HistoryPlan, manifest},
+    versions::internal::{journal_topic, results_topic, rows_topic},
+};
 
 /// Returns whether the name is that of a changelog, repartition, foreign-key subscription, history, positions or
 /// manifest topic of the application.
@@ -8,7 +11,16 @@ pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
     topic == manifest::topic(application)
         || topic == HistoryPlan::positions_topic(application)
         || is_history(application, topic)
+        || is_of_version(application, topic)
         || name.is_some_and(|name| is_changelog(name) || name.ends_with("-repartition") || is_subscription(name))
+}
+
+/// The versions topic does not count, because it must outlive a version to keep that from starting again.
+fn is_of_version(application: &str, topic: &str) -> bool {
+    topic == results_topic(application)
+        || [journal_topic, rows_topic]
+            .iter()
+            .any(|name| topic.starts_with(&name(application, "")))
 }
 
 pub(crate) fn is_history(application: &str, topic: &str) -> bool {

@@ -15,7 +15,7 @@ use crate::{
     moment::{Begin, parse_begin},
     read,
     terminal::Terminal,
-    write,
+    versions, write,
 };
 
 /// A parsed command line, including the options that [`Arguments`] does not have.
@@ -37,6 +37,10 @@ enum PrivateCommand {
     Read(read::Read),
     /// Send the rows of a JSON Lines or CSV file to a topic.
     Write(write::Write),
+    /// Make a follower the live version of its service.
+    Promote(versions::Promote),
+    /// Stop a version that is not live, and delete its data.
+    Retire(versions::Retire),
 }
 
 impl PrivateCommand {
@@ -44,6 +48,8 @@ impl PrivateCommand {
         match self {
             Self::List(list) => list.run(cluster, terminal)?,
             Self::Read(read) => read.run(cluster, config, terminal)?,
+            Self::Promote(promote) => promote.run(cluster, terminal)?,
+            Self::Retire(retire) => retire.run(cluster, terminal)?,
             Self::Write(write) => write.run(cluster, terminal)?,
         }
         Ok(Exit::Done)

@@ -17,6 +17,7 @@ mod read;
 mod reset;
 mod terminal;
 mod topology;
+mod versions;
 mod write;
 
 use millstream::cluster::Cluster;

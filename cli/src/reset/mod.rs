@@ -5,7 +5,7 @@ mod begin;
 mod plan;
 mod steps;
 
-use millstream::cluster::Cluster;
+use millstream::{cluster::Cluster, dsl::topology::HistoryPlan};
 use serde_json::json;
 
 use self::plan::Plan;
@@ -25,6 +25,10 @@ pub(crate) fn run(
 ) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
     let plan = Plan::build(cluster, &mut admin, reset_args, options)?;
+    if plan.is_version {
+        let message = "a version of a service cannot be reset; rebuild its state in a follower, promote that, and use `millstream retire`";
+        return Err(Failure::new(Exit::Refused, message));
+    }
     terminal.print(|| plan.text(), || plan.json())?;
     if reset_args.dry_run {
         return terminal.line("nothing was changed (--dry-run)");
@@ -58,4 +62,22 @@ pub(crate) fn run(
         || format!("{} has been reset\n", reset_args.application),
         || json!({"application": reset_args.application, "reset": true}),
     )
+}
+
+/// Deletes what a reset deletes, and leaves no group. Returns the topics that may belong to another application.
+pub(crate) fn remove(
+    cluster: &dyn Cluster,
+    admin: &mut ClusterAdmin,
+    args: &Reset,
+    keeps_positions: bool,
+) -> Result<Vec<String>> {
+    let mut plan = match Plan::build(cluster, admin, args, &ResetOptions::default()) {
+        Err(failure) if failure.exit == Exit::Missing => return Ok(Vec::new()),
+        plan => plan?,
+    };
+    plan.begin.clear();
+    plan.repartition
+        .retain(|topic| !keeps_positions || *topic != HistoryPlan::positions_topic(&args.application));
+    steps::apply(admin, &plan, &mut |_| {}).map_err(|(step, failure)| failure.during(step))?;
+    Ok(plan.foreign_topics.into_keys().collect())
 }

@@ -36,11 +36,12 @@ pub(super) struct Plan<'a> {
     /// state, so it must not be deleted before the changelogs.
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
-    foreign_topics: BTreeMap<String, String>,
+    pub(super) foreign_topics: BTreeMap<String, String>,
     /// The positions of source connectors. A reset keeps input and output topics, so it also keeps the progress of
     /// connectors. Otherwise a source would write its messages again, and a sink would publish the old results again.
     pub(super) kept_positions: StoredPositions,
     kept_sinks: Vec<SinkGroup>,
+    pub(super) is_version: bool,
 }
 
 /// Returns the ID of the group that records the topics of an unfinished reset.
@@ -72,6 +73,7 @@ impl<'a> Plan<'a> {
         require_no_members(name, &found)?;
         let known = known_topics(admin, &found, reset_args, options)?;
         let existing = admin.topics.topics(REQUEST_TIMEOUT)?;
+        let is_version = existing.contains(&millstream::versions::internal::versions_topic(name));
         let mut kept_positions = StoredPositions::read(cluster, name, &existing)?;
         let (mut own, mut inputs, mut foreign_topics) = (Vec::new(), Vec::new(), BTreeMap::new());
         let mut owners = OtherApplications::default();
@@ -107,6 +109,7 @@ impl<'a> Plan<'a> {
         Ok(Self {
             cluster,
             kept_positions,
+            is_version,
             kept_sinks: connectors::sinks(admin, name, &groups),
             application: name.clone(),
             state,

@@ -1,0 +1,213 @@
+//! The `promote` and `retire` commands, which change the roles of a service's versions.
+use std::{
+    path::PathBuf,
+    thread,
+    time::{Duration, Instant},
+};
+
+use clap::{Args, ValueEnum};
+use millstream::{
+    ErrorKind,
+    cluster::{Cluster, ClusterError},
+    versions::{
+        InDoubt, Promotion,
+        internal::{self, Service, Switch},
+    },
+};
+use serde_json::json;
+
+use crate::{
+    admin::ClusterAdmin,
+    arguments::Reset,
+    escape::escape,
+    failure::{Exit, Failure, Result},
+    moment::Begin,
+    reset,
+    terminal::Terminal,
+};
+
+/// How long the instances of a retired version may take to leave their group. It exceeds the default session timeout.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(crate) fn failure(error: millstream::Error) -> Failure {
+    let mut causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
+    match causes.find_map(|cause| cause.downcast_ref::<ClusterError>()) {
+        Some(cause) => cause.clone().into(),
+        None if error.kind() == ErrorKind::TopologyChanged => Failure::new(Exit::Refused, error.to_string()),
+        None => Failure::new(Exit::Unreachable, error.to_string()),
+    }
+}
+
+/// Reads the service of a version.
+pub(crate) fn service(cluster: &dyn Cluster, id: &str) -> Result<Service> {
+    let service = internal::service(cluster, id).map_err(failure)?;
+    let message = format!(
+        "{} has never started with a journal: check its ID and --bootstrap",
+        escape(id)
+    );
+    service
+        .versions
+        .contains_key(id)
+        .then_some(service)
+        .ok_or(Failure::new(Exit::Missing, message))
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Force {
+    /// Write them from the new version; some may then be written twice.
+    Repeat,
+    /// Do not write them; some may then be missing.
+    Omit,
+}
+
+#[derive(Args)]
+pub(crate) struct Promote {
+    /// The application ID of a running follower.
+    #[arg(value_name = "APP")]
+    application: String,
+    /// Replace a live version that cannot run, and say what to do with the results that it may not have written.
+    #[arg(long, value_name = "IN_DOUBT")]
+    force: Option<Force>,
+    /// Promote it even if its state depends on older input than the journal had.
+    #[arg(long)]
+    accept_incomplete: bool,
+    /// How long to wait.
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u32,
+    /// Only show what would be done.
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip the confirmation prompt.
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Promote {
+    pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result {
+        let (id, service) = (&self.application, service(cluster, &self.application)?);
+        let mut promotion = Promotion::of(id).timeout(Duration::from_secs(self.timeout.into()));
+        promotion = match self.force {
+            Some(Force::Repeat) => promotion.force(InDoubt::Repeat),
+            Some(Force::Omit) => promotion.force(InDoubt::Omit),
+            None => promotion,
+        };
+        if self.accept_incomplete {
+            promotion = promotion.accept_incomplete();
+        }
+        let Some(switch) = internal::plan(&promotion, service.clone()).map_err(failure)? else {
+            return terminal.print(|| format!("{id} is live already\n"), || json!({"live": id}));
+        };
+        if !confirm(terminal, &describe(&service, &switch), (self.dry_run, self.yes))? {
+            return Ok(());
+        }
+        let promoted = promotion.run(cluster).map_err(failure)?;
+        let in_doubt = promoted.in_doubt.map(|range| [*range.start(), *range.end()]);
+        let doubt = match (in_doubt, switch.force) {
+            (None, _) => "no result is repeated or missing".to_owned(),
+            (Some([from, to]), Some(InDoubt::Repeat)) => {
+                format!("results of the event times {from} to {to} may be repeated")
+            }
+            (Some([from, to]), _) => format!("results of the event times {from} to {to} may be missing"),
+        };
+        terminal.print(
+            || format!("{id} is live; {doubt}\n"),
+            || json!({"live": id, "clock": promoted.clock, "in_doubt": in_doubt}),
+        )
+    }
+}
+
+fn describe(service: &Service, switch: &Switch) -> Vec<String> {
+    let Switch { from, to, .. } = switch;
+    let old = service
+        .versions
+        .get(from)
+        .map(|old| old.program.clone())
+        .unwrap_or_default();
+    let mut plan = vec![match (switch.force, old.obstacle) {
+        (Some(_), _) => format!("retire {from} for good, and make {to} live once it has caught up"),
+        (None, Some(obstacle)) => format!("make {to} live, and retire {from} for good, because {obstacle}"),
+        (None, None) => format!("make {to} live, and {from} its follower"),
+    }];
+    let tables = switch.published_tables.iter();
+    plan.extend(
+        tables.map(|topic| format!("write the rows of {to} to the table {topic}, and delete the keys that it lacks")),
+    );
+    let since = |id: &String| service.versions.get(id).map(|version| version.role_since);
+    if old.corrects && since(from) == since(to) {
+        plan.push(format!("undo the corrections of {from}: {to} still has the records that they dropped or replaced, also of erased keys"));
+    }
+    plan
+}
+
+/// Shows a plan, and returns whether to carry it out.
+fn confirm(terminal: &mut Terminal<'_>, plan: &[String], (is_dry_run, yes): (bool, bool)) -> Result<bool> {
+    terminal.print(
+        || plan.iter().map(|line| escape(line) + "\n").collect(),
+        || json!({"plan": plan}),
+    )?;
+    match is_dry_run {
+        true => terminal.line("nothing was changed (--dry-run)").map(|()| false),
+        false => terminal.confirm(yes).map(|()| true),
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct Retire {
+    /// The application ID of a version that is not live.
+    #[arg(value_name = "APP")]
+    application: String,
+    /// Also delete its local state in this directory.
+    #[arg(long, value_name = "DIR")]
+    state_dir: Option<PathBuf>,
+    /// Only show what would be done.
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip the confirmation prompt.
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Retire {
+    pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result {
+        let (id, service) = (&self.application, service(cluster, &self.application)?);
+        service.check_unused(id).map_err(failure)?;
+        let plan = [format!(
+            "stop {id} for good, and delete its group, its journals and its other internal topics"
+        )];
+        if !confirm(terminal, &plan, (self.dry_run, self.yes))? {
+            return Ok(());
+        }
+        internal::retire(cluster, id).map_err(failure)?;
+        let args = Reset {
+            application: id.clone(),
+            from: Begin::Earliest,
+            state_dir: self.state_dir.clone(),
+            internal_topic: Vec::new(),
+            dry_run: false,
+            yes: true,
+        };
+        let (mut admin, began) = (ClusterAdmin::open(cluster)?, Instant::now());
+        let kept = loop {
+            match reset::remove(cluster, &mut admin, &args, service.name == *id) {
+                Err(running) if running.exit == Exit::Refused && began.elapsed() < STOP_TIMEOUT => {
+                    thread::sleep(Duration::from_millis(200))
+                }
+                kept => {
+                    break kept.map_err(|failure| {
+                        failure.during("the version is retired, but not deleted; repeat the command")
+                    })?;
+                }
+            }
+        };
+        for topic in &kept {
+            terminal.line(&format!(
+                "kept {}, which may belong to another application",
+                escape(topic)
+            ))?;
+        }
+        terminal.print(
+            || format!("{id} is retired; delete its state directory on each host\n"),
+            || json!({"retired": id, "kept": kept}),
+        )
+    }
+}
