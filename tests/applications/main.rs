@@ -31,6 +31,7 @@ mod global_tables;
 mod http;
 mod internal_topics;
 mod join_many;
+mod journal;
 mod json_errors;
 mod keyed_operators;
 mod log_identity;

@@ -1,0 +1,198 @@
+//! What a follower reads, and what it leaves undone.
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering::SeqCst},
+};
+
+use millstream::{
+    replay::MemoryInput,
+    versions::{Correction, internal::Withheld},
+};
+
+use super::*;
+use crate::support::{drain, records_in, set_topic_config, visit_records};
+
+fn file(rows: &[(i64, i64)]) -> impl millstream::replay::Input + use<> {
+    MemoryInput::new(Vec::from_iter(
+        rows.iter().map(|(cents, time)| ("a".to_owned(), *cents, *time)),
+    ))
+}
+
+fn withheld(site: &Site, topic: &str) -> Vec<i64> {
+    let mut values = Vec::new();
+    visit_records(
+        &site.cluster,
+        "v2-millstream-results",
+        Isolation::ReadCommitted,
+        |record| {
+            let result = Withheld::read(record.value.unwrap()).unwrap();
+            values
+                .extend((result.topic == topic).then(|| i64::from_be_bytes(result.value.unwrap().try_into().unwrap())));
+        },
+    );
+    values
+}
+
+#[tokio::test]
+async fn a_rebuild_with_a_new_id_and_new_output_topics_counts_the_requests() {
+    let site = Site::new(1);
+    let _live = site.up(site.first(), service(1)).await;
+    for id in ["1", "2", "1", "3"] {
+        site.pay("a", id, 100).await;
+    }
+    let rebuilt = exact(|builder| {
+        let totals = totals(&builder.requests("payments", "verdicts2"), 30, 1);
+        totals.to("decisions2");
+        totals.reply();
+    });
+    let _next = site.up(site.second(), rebuilt).await;
+    assert_eq!(withheld(&site, "decisions2"), [100, 200, 300]);
+    assert_eq!(site.read("decisions2"), []);
+}
+
+#[tokio::test]
+async fn a_second_application_does_not_answer_the_callers_of_the_first() {
+    let site = Site::new(1);
+    site.write("payments", [("a", 900, ago(2 * DAY))]);
+    let _live = site.up(site.first(), service(1)).await;
+    let shadow = site.up(site.second(), service_of("payments", 1, 1)).await;
+    assert_eq!(site.pay("a", "1", 1).await, 901);
+    drain(shadow).await;
+    assert_eq!(records_in(&site.cluster, "verdicts", Isolation::ReadUncommitted), 1);
+    assert_eq!(
+        (site.values("decisions", "a"), withheld(&site, "verdicts")),
+        (vec![900, 901], vec![1])
+    );
+}
+
+#[tokio::test]
+async fn side_effects_happen_only_in_the_live_version() {
+    let (site, sum) = (Site::new(1), Arc::new(AtomicI64::new(0)));
+    let adding = |factor: i64| {
+        let sum = sum.clone();
+        exact(|builder| {
+            builder
+                .stream::<String, i64>("payments")
+                .for_each(move |_, cents| _ = sum.fetch_add(cents * factor, SeqCst))
+        })
+    };
+    site.write("payments", [("a", 1, ago(HOUR))]);
+    let (old, new) = (
+        site.up(site.first(), adding(1)).await,
+        site.up(site.second(), adding(100)).await,
+    );
+    site.promote("v2").await;
+    // The switch is not by timestamp, so an older record still counts.
+    site.write("payments", [("a", 2, ago(DAY))]);
+    drain(new).await;
+    drain(old).await;
+    assert_eq!(sum.load(SeqCst), 201);
+}
+
+#[tokio::test]
+async fn a_source_that_is_added_later_can_have_history() {
+    let site = Site::new(1);
+    site.write("payments", [("a", 900, ago(2 * DAY))]);
+    let _live = site.up(site.first(), service(1)).await;
+    site.expire("payments");
+    let with_labels = exact(|builder| {
+        let labels = builder.stream(Consumed::<String, i64>::topic("labels").history_before(ago(HOUR)));
+        let chargebacks = labels.group_by_key().count_with("chargebacks");
+        let totals = totals(&builder.requests("payments", "verdicts"), 30, 1);
+        totals
+            .left_join(&chargebacks, |total, count| total * 10 + count.copied().unwrap_or(0))
+            .reply();
+    });
+    let app = site
+        .second()
+        .history("labels", file(&[(1, ago(20 * DAY)), (1, ago(10 * DAY))]));
+    let _next = site.up(app, with_labels).await;
+    site.promote("v2").await;
+    let decision = site.pay("a", "1", 1).await;
+    assert_eq!((decision / 10, decision % 10), (901, 2));
+}
+
+#[tokio::test]
+async fn files_extend_a_journal_backwards_and_the_next_version_needs_none() {
+    let (site, cut_over) = (Site::new(2), ago(5 * DAY));
+    let rows = [(900, ago(20 * DAY)), (50, ago(6 * DAY)), (7, ago(DAY))];
+    site.write("payments", rows[1..].iter().map(|(cents, time)| ("a", *cents, *time)));
+    let _first = site.up(site.first(), service(1)).await;
+    site.expire("payments");
+    let extended = service_of(Consumed::topic("payments").history_before(cut_over), 30, 1);
+    let _second = site.up(site.second().history("payments", file(&rows)), extended).await;
+    site.promote("v2").await;
+    assert_eq!(site.pay("a", "1", 1).await, 958);
+    let _third = site.up(site.follower("v3", "v2"), service(10)).await;
+    site.promote("v3").await;
+    assert_eq!((site.pay("a", "1", 1).await, site.pay("a", "2", 1).await), (958, 9_590));
+}
+
+#[tokio::test]
+async fn a_journal_that_is_switched_on_later_starts_with_what_the_source_retains() {
+    let site = Site::new(2);
+    site.write("payments", CARDS.map(|card| (card, 900, ago(2 * DAY))));
+    drain(site.up(site.plain("v1"), service(1)).await).await;
+    site.write("payments", [("a", 50, ago(DAY))]);
+    let _live = site.up(site.first(), service(1)).await;
+    let _next = site.up(site.second(), service(10)).await;
+    site.promote("v2").await;
+    for card in CARDS {
+        assert_eq!(site.pay(card, "1", 1).await, if card == "a" { 9_510 } else { 9_010 });
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_the_live_version_has_rejected_does_not_count() {
+    let site = Site::new(1);
+    let strict = exact(|builder| {
+        totals(
+            &builder.requests("payments", Replies::to("verdicts").max_request_bytes(300)),
+            30,
+            1,
+        )
+        .reply()
+    });
+    let _live = site.up(site.first(), strict).await;
+    let client = site
+        .cluster
+        .requester::<String, i64, i64>("payments", "verdicts")
+        .unwrap();
+    let rejected = client.request("a", 900).id("x".repeat(250)).timeout(TIMEOUT).await;
+    assert_says(&rejected.unwrap_err().to_string(), "the limit is 300");
+    let _next = site.up(site.second(), service(1)).await;
+    site.promote("v2").await;
+    assert_eq!(site.pay("a", "1", 1).await, 1);
+}
+
+#[tokio::test]
+async fn corrections_reach_the_state_the_journal_and_an_output_table_until_a_rollback() {
+    let site = Site::new(2);
+    set_topic_config(&site.cluster, "decisions", "cleanup.policy", "compact");
+    site.write("payments", [("a", 90_000, ago(DAY)), ("b", 5, ago(DAY))]);
+    let _live = site.up(site.first(), service(1)).await;
+    site.pay("erased", "1", 7).await;
+    let source = Consumed::topic("payments").correct(|card: &String, cents, _| match (card.as_str(), cents) {
+        ("erased", _) => Correction::Drop,
+        (_, Some(90_000)) => Correction::Replace(900),
+        _ => Correction::Keep,
+    });
+    let _next = site.up(site.second(), service_of(source, 30, 1)).await;
+    site.promote("v2").await;
+    assert_eq!(site.pay("a", "2", 1).await, 901);
+    for topic in site.cluster.topics().iter().filter(|topic| topic.starts_with("v2-")) {
+        visit_records(&site.cluster, topic, Isolation::ReadUncommitted, |record| {
+            let bytes = [record.key, record.value].map(Option::unwrap_or_default).concat();
+            assert!(!String::from_utf8_lossy(&bytes).contains("erased"), "{topic}");
+        });
+    }
+    site.promote("v1").await;
+    let rows = site
+        .cluster
+        .read("decisions", StringSerde, OptionSerde::new(I64Serde))
+        .unwrap();
+    let values = |card: &str| Vec::from_iter(rows.iter().filter(|row| row.0 == card).map(|row| row.1));
+    assert_eq!(values("a"), [90_000, 900, 901, 90_001].map(Some));
+    assert_eq!(values("b"), [Some(5)]);
+    assert_eq!(values("erased"), [Some(7), None, Some(7)]);
+}

@@ -1,0 +1,127 @@
+//! Versions of a service: journals, followers and promotions.
+mod following;
+mod promotion;
+mod refusals;
+
+use millstream::{
+    cluster::{Isolation, TopicPartition},
+    dsl::topology::Risk,
+    prelude::*,
+    versions::{Promoted, Promotion},
+};
+
+use crate::support::{TIMEOUT, bounds, delete_records, site::*};
+
+const CARDS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+
+fn exact(define: impl FnOnce(&StreamsBuilder)) -> Topology {
+    let builder = StreamsBuilder::exact();
+    builder.accept(Risk::CallerClock);
+    builder.event_time(EventTime::ordered().max_delay(millis(100)));
+    define(&builder);
+    builder.build().unwrap()
+}
+
+/// The total of each card over `horizon` days, with each amount times `factor`.
+fn totals(payments: &KStream<String, i64>, horizon: u64, factor: i64) -> KStream<String, i64> {
+    let mut features = Rolling::<i64>::named("card");
+    let [sum] = features.sum(&format!("cents_{factor}"), [days(horizon)], move |cents| cents * factor);
+    payments.group_by_key().rolling(features, move |_, recent| recent[sum])
+}
+
+fn service_of(source: impl Into<Consumed<String, i64>>, horizon: u64, factor: i64) -> Topology {
+    exact(|builder| {
+        let totals = totals(&builder.requests(source.into(), "verdicts"), horizon, factor);
+        totals.to("decisions");
+        totals.reply();
+    })
+}
+
+fn service(factor: i64) -> Topology {
+    service_of("payments", 30, factor)
+}
+
+struct Site(TestEnv);
+
+impl std::ops::Deref for Site {
+    type Target = TestEnv;
+
+    fn deref(&self) -> &TestEnv {
+        &self.0
+    }
+}
+
+impl Site {
+    fn new(partitions: i32) -> Self {
+        let mut env = TestEnv::new(
+            &["payments", "labels", "verdicts", "verdicts2", "decisions", "decisions2"],
+            partitions,
+        );
+        env.deadline += 3 * TIMEOUT;
+        Self(env)
+    }
+
+    fn plain(&self, id: &str) -> KafkaStreamsBuilder {
+        KafkaStreams::builder(id)
+            .state_dir(self.dir.path())
+            .commit_when_idle(true)
+    }
+
+    fn first(&self) -> KafkaStreamsBuilder {
+        self.plain("v1").journal(days(35))
+    }
+
+    fn follower(&self, id: &str, live: &str) -> KafkaStreamsBuilder {
+        self.plain(id).journal(days(35)).follow(live)
+    }
+
+    fn second(&self) -> KafkaStreamsBuilder {
+        self.follower("v2", "v1")
+    }
+
+    async fn up(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {
+        let app = app.start_on(self.cluster.clone(), topology).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        app
+    }
+
+    async fn rejection(&self, app: KafkaStreamsBuilder, topology: Topology) -> String {
+        app.start_on(self.cluster.clone(), topology)
+            .await
+            .map(drop)
+            .unwrap_err()
+            .to_string()
+    }
+
+    async fn pay(&self, card: &str, id: &str, cents: i64) -> i64 {
+        let client = self
+            .cluster
+            .requester::<String, i64, i64>("payments", "verdicts")
+            .unwrap();
+        client.request(card, cents).id(id).timeout(TIMEOUT).await.unwrap()
+    }
+
+    async fn try_promote(&self, promotion: Promotion) -> Result<Promoted, String> {
+        let cluster = self.cluster.clone();
+        let promoted = tokio::task::spawn_blocking(move || promotion.timeout(TIMEOUT).run(&cluster));
+        promoted.await.unwrap().map_err(|error| error.to_string())
+    }
+
+    async fn promote(&self, id: &str) {
+        assert_eq!(self.try_promote(Promotion::of(id)).await.unwrap().in_doubt, None);
+    }
+
+    /// Deletes all records of a topic, as its retention would.
+    fn expire(&self, topic: &str) {
+        let ends = (0..).zip(bounds(&self.cluster, topic, Isolation::ReadCommitted));
+        delete_records(
+            &self.cluster,
+            &Vec::from_iter(ends.map(|(n, (_, end))| (TopicPartition::new(topic, n), end))),
+        );
+    }
+}
+
+#[track_caller]
+fn assert_says(text: &str, part: &str) {
+    assert!(text.contains(part), "{text}");
+}
