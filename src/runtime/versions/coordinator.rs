@@ -119,6 +119,7 @@ impl Coordinator<'_> {
                     self.old.require_step(&mut self.log, step, "drained").await?;
                 }
                 self.new.require_step(&mut self.log, step, "drained").await?;
+                switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
                 self.handover.save_tables(&mut self.log, &switch).await?;
                 ends = self.new.journal_ends(&mut self.log)?;
             }
@@ -203,13 +204,15 @@ impl Coordinator<'_> {
             .into());
         }
         switch.clock = self.old.clocks().filter(|clock| *clock <= limit).fold(own, i64::max);
-        let unfinished = self
-            .old
-            .inputs
-            .values()
-            .filter_map(|input| input.unfinished_from())
-            .min();
-        switch.in_doubt_from = unfinished.filter(|from| switch.force.is_some() && *from <= switch.clock);
+        if switch.force.is_some() {
+            // The offsets are final now, so these end offsets include all that they have caused.
+            self.old.read(&mut self.log, true).await?;
+            switch.in_doubt_from = self
+                .old
+                .unfinished_from(&self.log, &self.new)
+                .await?
+                .filter(|from| *from <= switch.clock);
+        }
         Ok(())
     }
 }

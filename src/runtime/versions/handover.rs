@@ -20,7 +20,6 @@ use crate::{
         io::{
             positions::{PositionReader, create_positions_topic},
             retry::{AttemptResult, pending},
-            scan::{Ranges, Scan},
             steps::poll_to_completion,
             writer::{SourceRecord, SourceWriter, resolve},
         },
@@ -194,12 +193,10 @@ impl<'a> Handover<'a> {
             for (partition, range) in &mut ranges {
                 range.start = range.start.max(read_to.get(partition).copied().unwrap_or(0));
             }
-            scan(log, ranges.clone(), |partition, record| {
-                match (record.key, record.value) {
-                    (Some(key), Some(_)) => drop(rows.insert(key.to_vec(), SourceRecord::copy_of(partition, &record))),
-                    (Some(key), None) => drop(rows.remove(key)),
-                    (None, _) => {}
-                }
+            log.scan(ranges.clone(), |partition, record| match (record.key, record.value) {
+                (Some(key), Some(_)) => drop(rows.insert(key.to_vec(), SourceRecord::copy_of(partition, &record))),
+                (Some(key), None) => drop(rows.remove(key)),
+                (None, _) => {}
             })
             .await?;
             read_to.extend(ranges.into_iter().map(|(partition, range)| (partition, range.end)));
@@ -223,24 +220,12 @@ impl<'a> Handover<'a> {
     }
 }
 
-async fn scan(log: &Log<'_>, ranges: Ranges, mut visit: impl FnMut(i32, RawRecord<'_>)) -> AttemptResult {
-    let mut scan = Scan::new(log.cluster, &log.client, ranges)?;
-    let poll = || {
-        scan.poll(|partition, record| {
-            visit(partition, record);
-            true
-        })
-    };
-    // The open transaction of a dead instance ends only with its timeout.
-    poll_to_completion(log.timer, 6 * REQUEST_TIMEOUT, poll).await
-}
-
 /// Returns the withheld results to repeat.
 async fn results_in_doubt(log: &mut Log<'_>, switch: &Switch) -> AttemptResult<Writes> {
     let mut writes = Writes::new();
     if let Some(from) = switch.in_doubt_from.filter(|_| switch.force == Some(InDoubt::Repeat)) {
         let ranges = log.bounds(&[results_topic(&switch.to)])?;
-        scan(log, ranges, |_, record| {
+        log.scan(ranges, |_, record| {
             if let Some(Withheld {
                 topic,
                 partition,

@@ -8,12 +8,13 @@ use crate::{
         Admin, Cluster, Consumer, ConsumerConfig, Isolation, NoopWaker, Producer, ProducerConfig, ProducerRecord,
         StartOffset, Step, TopicPartition, Waker,
     },
+    dsl::engine::RawRecord,
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
         io::{
             retry::{AttemptResult, Failure, pending, retry_if_missing},
-            scan::{Ranges, ScanBatch},
+            scan::{Ranges, Scan, ScanBatch},
             steps::{Timer, poll_to_completion},
             writer::resolve,
         },
@@ -224,6 +225,19 @@ impl<'a> Log<'a> {
             .into_iter()
             .zip(bounds.into_iter().map(|(first, end)| first..end))
             .collect())
+    }
+
+    /// Passes the committed records of these ranges to `visit`, each with its partition.
+    pub(super) async fn scan(&self, ranges: Ranges, mut visit: impl FnMut(i32, RawRecord<'_>)) -> AttemptResult {
+        let mut scan = Scan::new(self.cluster, &self.client, ranges)?;
+        let poll = || {
+            scan.poll(|partition, record| {
+                visit(partition, record);
+                true
+            })
+        };
+        // The open transaction of a dead instance ends only with its timeout.
+        poll_to_completion(self.timer, 6 * REQUEST_TIMEOUT, poll).await
     }
 
     pub(super) fn has_members(&self, group: &str) -> AttemptResult<bool> {

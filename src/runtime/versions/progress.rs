@@ -13,9 +13,9 @@ use crate::{
         },
     },
     task::{
-        held_records, next_due_time,
+        CommittedMetadata, next_due_time,
         order::{
-            processed_below,
+            processed_below, stamp_time,
             version::{SourceOffsets, VersionMarks, journal_topic},
         },
     },
@@ -31,14 +31,6 @@ pub(super) struct InputProgress {
 impl InputProgress {
     pub(super) fn processed(&self) -> i64 {
         processed_below(self.committed.offset, &self.committed.metadata)
-    }
-
-    /// Returns a lower bound for the clock of the results that its task has yet to write.
-    pub(super) fn unfinished_from(&self) -> Option<i64> {
-        let has_records = self.processed().max(self.log.start) < self.log.end
-            || held_records(std::slice::from_ref(&self.committed)) > 0;
-        let records = has_records.then_some(self.marks.promise_ms);
-        records.into_iter().chain(next_due_time(&self.committed.metadata)).min()
     }
 }
 
@@ -125,6 +117,34 @@ impl Progress {
 
     pub(super) fn clocks(&self) -> impl Iterator<Item = i64> {
         self.inputs.values().map(|input| input.marks.clock_ms)
+    }
+
+    pub(super) fn unwritten_from(&self) -> Option<i64> {
+        self.inputs
+            .values()
+            .map(|input| input.marks.unwritten_ms)
+            .filter(|ms| *ms > 0)
+            .min()
+    }
+
+    /// Returns the earliest clock of the work that a dead version has not finished, apart from the unread records of the
+    /// sources that `successor` reads through its journal.
+    pub(super) async fn unfinished_from(&self, log: &Log<'_>, successor: &Self) -> AttemptResult<Option<i64>> {
+        let (program, mut ranges, mut first) = (self.program(log), Vec::new(), self.unwritten_from());
+        let mut include = |time: Option<i64>| first = first.into_iter().chain(time).min();
+        for (partition, input) in &self.inputs {
+            include(next_due_time(&input.committed.metadata));
+            let unread = input.processed().max(input.log.start)..input.log.end;
+            if !program.sources.contains(&*partition.topic) {
+                ranges.push((partition.clone(), unread));
+            } else if !unread.is_empty() && successor.inputs.get(partition).is_some_and(|own| !own.marks.follows()) {
+                include(Some(
+                    CommittedMetadata::decode(&input.committed.metadata).partition_time,
+                ));
+            }
+        }
+        log.scan(ranges, |_, record| include(stamp_time(record.value))).await?;
+        Ok(first)
     }
 
     pub(super) fn offsets(&self, log: &Log<'_>) -> SourceOffsets {

@@ -33,7 +33,7 @@ pub use history::HistoryPhase;
 pub(super) use input::InputOrder;
 pub use promises::OrderProgress;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
-pub use stamp::{is_marker, unstamped};
+pub use stamp::{is_marker, stamp_time, unstamped};
 pub use stamper::Stamper;
 
 /// The former name of [`BlockedTask`].

@@ -94,6 +94,12 @@ pub fn unstamped(value: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// Returns the time in the stamp of a record of an ordered topic, unless it is a marker.
+pub fn stamp_time(value: Option<&[u8]>) -> Option<i64> {
+    let stamped = Stamped::read(value?)?;
+    matches!(stamped.content, Content::Value(_)).then(|| stamped.stamp.time())
+}
+
 /// Returns whether a record of an ordered topic carries no data.
 pub fn is_marker(value: Option<&[u8]>) -> bool {
     value

@@ -144,6 +144,7 @@ impl Input {
                 written_ms: 0,
                 ..journal.cursor
             };
+            journal.left_over_ms = None;
             self.position.get_or_insert(0);
         }
         (journal.corrector, journal.reassign_at) = (corrector, Some(Duration::ZERO));

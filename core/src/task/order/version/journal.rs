@@ -30,6 +30,8 @@ pub(in crate::task) struct Journal {
     pub(super) gap: Option<i64>,
     /// The source position after the last entry, and when that was written.
     pub(super) last_entry: Option<(i64, i64)>,
+    /// The stamp of the first record that was read from the source after the journal of a dead version.
+    pub(super) left_over_ms: Option<i64>,
     pub(super) role_since: i64,
     pub(super) epoch: i64,
     pub(super) cursor: Cursor,
@@ -87,6 +89,7 @@ impl Journal {
                 .position
                 .filter(|position| has_processed && *position > opened.journaled),
             last_entry: None,
+            left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
             role_since: 0,
             epoch: opened.epoch,
             cursor: opened.cursor,
@@ -197,6 +200,11 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
         journal.mark_gap(partition)?;
         journal.writer.append(partition, &Entry { kind, record }, written_ms)?;
         journal.last_entry = (kind != EntryKind::History).then_some((offset + 1, written_ms));
+    }
+    if journal.cursor.next == i64::MAX {
+        journal
+            .left_over_ms
+            .get_or_insert(graph.context().collector().stamp(false).0.time());
     }
     input.advance(offset, timestamp);
     if let Some(Buffered { after, .. }) = journal.buffered.pop_front() {

@@ -18,8 +18,9 @@ pub(super) struct Cursor {
 pub struct VersionMarks {
     /// The last step that the task has completed.
     pub step: i64,
-    /// A lower bound for the clock of the task's future results.
-    pub promise_ms: i64,
+    /// The earliest clock of a record whose results no version has written: one that an async operator holds, or that a dead
+    /// version has left in the source and this follower has processed.
+    pub unwritten_ms: i64,
     /// An upper bound for the clock that this input has ever caused.
     pub clock_ms: i64,
     /// The source offset up to which the journal is whole. It falls behind if a task without a journal commits.
@@ -48,7 +49,7 @@ impl VersionMarks {
     pub(in crate::task) fn fields(&mut self) -> [(&'static str, &mut i64); 9] {
         [
             ("#v-step", &mut self.step),
-            ("#v-low", &mut self.promise_ms),
+            ("#v-low", &mut self.unwritten_ms),
             ("#v-high", &mut self.clock_ms),
             ("#v-kept", &mut self.journaled),
             ("#v-epoch", &mut self.epoch),

@@ -181,24 +181,20 @@ impl Task {
     }
 
     pub(in crate::task) fn version_marks(&self, input: &Input) -> VersionMarks {
-        let Some((order, version)) = self
-            .order
-            .as_ref()
-            .and_then(|order| Some((order, order.version.as_ref()?)))
-        else {
+        let Some(version) = self.order.as_ref().and_then(|order| order.version.as_ref()) else {
             return VersionMarks::default();
         };
-        let held = self.graph.calls().held_stamp().map(|(stamp, _)| stamp);
-        let promise = order
-            .lanes
-            .iter()
-            .map(|lane| lane.promise)
+        let held = self.graph.calls().held_stamp().map(|(stamp, _)| stamp.time());
+        let unwritten = input
+            .journal
+            .as_ref()
+            .and_then(|journal| journal.left_over_ms)
+            .into_iter()
             .chain(held)
-            .min()
-            .unwrap_or_default();
+            .min();
         let mut marks = VersionMarks {
             step: version.step,
-            promise_ms: promise.time(),
+            unwritten_ms: unwritten.map_or(0, |ms| ms.max(1)),
             ..VersionMarks::default()
         };
         if let (Some(journal), InputOrder::Source(source)) = (&input.journal, &input.order) {
