@@ -124,3 +124,34 @@ fn requests_get_their_replies_beside_labels_and_erasures() {
     assert_eq!(pay("3"), 10);
     assert_eq!(driver.produced_to("replies").len(), 3);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn labels_with_another_partition_count_need_a_repartition() {
+    for is_regrouped in [false, true] {
+        let (env, first) = (TestEnv::new(&["in", "out"], 2), ago(DAY));
+        env.cluster.create_topics(&["labels"], 3).unwrap();
+        env.write("labels", (0..12).map(|n| (n.to_string(), 0, first)));
+        env.write("in", (0..12).map(|n| (n.to_string(), 0, first + 1)));
+        let (builder, mut features) = (StreamsBuilder::exact(), Rolling::named("labels"));
+        let [charged] = features.count("chargebacks", [days(30)]);
+        let [payments, labels] = ["in", "labels"].map(|topic| builder.stream::<String, i64>(topic));
+        let labels = match is_regrouped {
+            true => labels.group_by(|key, _| key.clone()),
+            false => labels.group_by_key(),
+        };
+        let results = payments
+            .group_by_key()
+            .rolling_with(Rolling::named("terminal"), move |_, r| r[charged]);
+        results.with_stream(&labels, features).into_stream().to("out");
+        let result = env.run(builder.build().unwrap()).await;
+        if is_regrouped {
+            result.unwrap();
+            assert_eq!(
+                Vec::from_iter(env.read("out").into_iter().map(|(_, count)| count)),
+                [1; 12]
+            );
+        } else {
+            assert!(result.unwrap_err().to_string().contains("repartition()"));
+        }
+    }
+}

@@ -97,9 +97,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             writer.add_processor(name, parents, factory.clone());
             writer.set_role(name, Role::Rolling);
             writer.add_store(store.clone(), std::slice::from_ref(name));
-            if !copartitioned.is_empty() {
-                writer.copartition(&copartitioned);
-            }
+            writer.copartition_if_repartitioned(&copartitioned);
         };
         let mut node = GraphNode::new(name.clone(), write);
         node.value_changing = true;

@@ -12,7 +12,7 @@ use super::{
     BuildError, CallSite, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, TopicRef, Topology,
     TopologyConfig, Violation, ViolationKind, group,
     naming::name_problem,
-    node::{Node, NodeKind, is_internal, owned_stores},
+    node::{Node, NodeKind, is_internal, owned_stores, topics_read},
 };
 
 /// `sources` names source nodes that must be co-partitioned. `java_sources` names those that Kafka Streams would check.
@@ -271,6 +271,15 @@ impl TopologyWriter {
     /// Requires the named source nodes to have equal partition counts.
     pub(crate) fn copartition(&mut self, sources: &[Arc<str>]) {
         self.copartition_as(sources, sources);
+    }
+    /// Like [`copartition`](Self::copartition), but only if a repartition topic needs its partition count from the other
+    /// sources. An existing streams group rejects a new requirement, and start-up checks the inputs of a store anyway.
+    pub(crate) fn copartition_if_repartitioned(&mut self, sources: &[Arc<str>]) {
+        let actual = sources.iter().flat_map(|source| self.actual_sources(source));
+        let nodes = actual.filter_map(|source| self.by_name.get(self.merged_source(&source)).copied());
+        if topics_read(&self.nodes, nodes).iter().any(is_internal) {
+            self.copartition(sources);
+        }
     }
     /// Like [`copartition`](Self::copartition), for cases where Kafka Streams would check `java_sources` instead of
     /// `sources`. The topics of `java_sources` appear in `Topology::asked_copartition_groups`.
