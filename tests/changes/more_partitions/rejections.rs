@@ -2,7 +2,7 @@
 use millstream::{
     ErrorKind, TopologyChanges,
     cluster::TopicPartition,
-    connect::{ConnectError, Sink, SinkPartition, SinkWriter},
+    connect::{ConnectError, Recovery, Source, SourceReader},
     prelude::*,
 };
 
@@ -199,23 +199,26 @@ async fn buffered_results_that_could_become_late_need_a_multiple_of_the_old_part
     env.run_as(env.grown_app(), chained).await.unwrap();
 }
 
-struct UnusedSink;
+struct UnusedSource;
 
 #[async_trait]
-impl Sink for UnusedSink {
+impl Source for UnusedSource {
     fn describe(&self) -> String {
         "nowhere".into()
     }
-    async fn check(&self) -> Result<(), ConnectError> {
-        Ok(())
+    fn recovery(&self) -> Recovery {
+        Recovery::Position
     }
-    async fn open(&self, _: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+    async fn splits(&self) -> Result<Vec<String>, ConnectError> {
+        Ok(vec!["only".into()])
+    }
+    async fn open(&self, _: &str, _: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
         std::future::pending().await
     }
 }
 
 #[tokio::test]
-async fn sinks_history_and_other_topologies_cannot_move() {
+async fn sources_history_and_other_topologies_cannot_move() {
     let requests = topology(|builder| builder.requests::<String, i64>("other", "out").reply());
     let env = test_env(2);
     env.run(requests).await.unwrap();
@@ -224,9 +227,9 @@ async fn sinks_history_and_other_topologies_cannot_move() {
     assert_rejected(&env, env.successor("grown", "typo"), counts(), "typo has no manifest").await;
     assert_rejected(
         &env,
-        env.grown_app().sink("out", UnusedSink),
+        env.grown_app().source("in", UnusedSource),
         counts(),
-        "sources and sinks",
+        "positions of sources",
     )
     .await;
     let warm = topology(|builder| {
