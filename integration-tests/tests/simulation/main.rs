@@ -8,6 +8,7 @@
     reason = "a scenario fails by panicking"
 )]
 
+mod calendar;
 mod extended;
 
 use std::ops::Range;

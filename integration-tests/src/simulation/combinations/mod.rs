@@ -237,6 +237,11 @@ impl Combination {
             .collect()
     }
 
+    /// Returns whether the topology has an operator with this name in the coverage report.
+    pub fn has_operator(&self, name: &str) -> bool {
+        self.plan.nodes.iter().any(|node| node.name == Some(name))
+    }
+
     /// Returns the pairs of consecutive operators in the topology.
     pub fn pairs(&self) -> Pairs {
         Pairs::of(&self.plan)
