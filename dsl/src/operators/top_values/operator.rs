@@ -231,7 +231,7 @@ impl<K: 'static, V: 'static, I: 'static, N: Numeric> TopValues<K, V, I, N> {
         let stored_at = self.lists.get(key, &mut buffer)?;
         let stored = if stored_at.is_some() { &buffer[..] } else { &[] };
         let known = self.ranks((key, item), old, stored)?;
-        let (mut ranks, rest) = match known.filter(|ranks| ranks.len() >= n || !self.resize.is_running()) {
+        let (mut ranks, rest) = match known.filter(|ranks| ranks.len() == n || !self.resize.is_running()) {
             Some(mut ranks) => {
                 let gap_after = reposition(&mut ranks, n, |rank| rank.1 == item, new.map(|score| (score, item)));
                 let rest = gap_after.map_or(Ok(Vec::new()), |_| self.scores.best(key, gap_after, &ranks, 1));
