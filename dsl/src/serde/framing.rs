@@ -144,11 +144,12 @@ impl<A, B> Serde<Vec<(A, B)>> for PairsSerde<A, B> {
         true
     }
     fn serialize(&self, pairs: &Vec<(A, B)>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let mut key = Vec::new();
+        let mut bytes = Vec::new();
         for (a, b) in pairs {
-            let is_present = super::write_key(&*self.0, a, &mut key)?;
-            put_field(is_present.then_some(&key), out);
-            put_value(&*self.1, b, out)?;
+            let is_present = super::write_key(&*self.0, a, &mut bytes)?;
+            put_field(is_present.then_some(&bytes), out);
+            let is_present = write(&*self.1, b, &mut bytes)?;
+            put_field(is_present.then_some(&bytes), out);
         }
         Ok(())
     }
