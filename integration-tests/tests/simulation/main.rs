@@ -8,8 +8,8 @@
     reason = "a scenario fails by panicking"
 )]
 
-mod calendar;
 mod extended;
+mod later_operators;
 
 use std::ops::Range;
 use std::sync::OnceLock;

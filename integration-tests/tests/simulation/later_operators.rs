@@ -1,0 +1,52 @@
+//! Random topologies with the operators that the first seeds of a mode do not have.
+use millstream_integration_tests::simulation::combinations::{Combination, Mode};
+
+/// Runs the first of the mode's topologies that have the operator, and returns the failures.
+fn failures(operator: &str, mode: Mode, count: usize) -> Vec<String> {
+    let all = (350..2_000).filter_map(|n| Some((mode.first_seed() + n, Combination::of(mode.first_seed() + n)?)));
+    let chosen = Vec::from_iter(all.filter(|(_, case)| case.has_operator(operator)).take(count));
+    let results = chosen[..count].iter().map(|(seed, case)| (seed, case.run(false)));
+    results
+        .filter_map(|(seed, result)| Some(format!("seed {seed}: {}", result.err()?)))
+        .collect()
+}
+
+#[test]
+fn calendar_windows_equal_the_model() {
+    assert_eq!(failures("calendar", Mode::Ordered, 8), [""; 0]);
+}
+
+#[test]
+fn top_values_equal_the_model() {
+    assert_eq!(failures("top_values with expiry", Mode::Ordered, 8), [""; 0]);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn top_values_equal_the_model_in_every_mode() {
+        let modes = Mode::ALL.into_iter().filter(|mode| *mode != Mode::Backfill);
+        assert_eq!(
+            Vec::from_iter(modes.flat_map(|mode| {
+                [
+                    failures("top_values", mode, 6),
+                    failures("top_values with expiry", mode, 12),
+                ]
+                .concat()
+            })),
+            [""; 0]
+        );
+    }
+
+    #[test]
+    fn calendar_windows_equal_the_model_in_the_other_modes() {
+        let modes = Mode::ALL
+            .into_iter()
+            .filter(|mode| ![Mode::Ordered, Mode::Backfill].contains(mode));
+        assert_eq!(
+            Vec::from_iter(modes.flat_map(|mode| failures("calendar", mode, 5))),
+            [""; 0]
+        );
+    }
+}
