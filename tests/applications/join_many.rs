@@ -99,7 +99,7 @@ fn a_skipped_record_is_a_dead_letter_and_blocks_no_other() {
 }
 
 #[test]
-fn a_request_and_its_retry_get_the_same_rows() {
+fn a_retry_gets_the_same_rows_and_a_failed_request_an_error() {
     let builder = StreamsBuilder::exact();
     priced(&builder, &builder.requests("in", "out")).reply();
     let driver = driver(&builder, Handlers::default());
@@ -111,6 +111,12 @@ fn a_request_and_its_retry_get_the_same_rows() {
     assert_eq!(ask("first"), "[1, 2]");
     driver.pipe("prices", "a".to_owned(), 5_i64).unwrap();
     assert_eq!([ask("first"), ask("second")], ["[1, 2]", "[5, 2]"]);
+    for failing in ["all", "bad"] {
+        let error = driver
+            .request::<String, String, String>("in", failing, "ann", failing)
+            .unwrap_err();
+        assert!(error.to_string().contains("the operator priced has failed"), "{error}");
+    }
 }
 
 #[test]

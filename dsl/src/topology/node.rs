@@ -170,6 +170,8 @@ pub(crate) enum Role {
     Selects,
     /// Collects the rows for `join_many`. Its store has no keys of the user.
     JoinMany,
+    /// The sink of the keys of `join_many`. The record itself takes another topic.
+    JoinManyKeys,
     /// Computes rolling features.
     Rolling,
     /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.

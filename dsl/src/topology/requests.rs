@@ -5,8 +5,8 @@ use super::{
     Risk, StoreBuilder, TopologyWriter,
     manifest::Kind,
     node::{
-        Node, Role, async_settings, descendants, internal_sink, operator_parts, reachable_from, store_owner,
-        with_upstream,
+        Node, Role, async_settings, children, descendants, internal_sink, operator_parts, reachable, reachable_from,
+        store_owner, with_upstream,
     },
 };
 use crate::engine::requests::{RequestExit, TICKET};
@@ -55,7 +55,9 @@ impl TopologyWriter {
         let (Some(&from), Some(&to)) = (self.by_name.get(from), self.by_name.get(to)) else {
             return BTreeSet::new();
         };
-        let after = reachable_from(&self.nodes, from).into_iter().chain([from]);
+        let takes_requests = |n: &usize| self.nodes[*n].role != Role::JoinManyKeys;
+        let next = |n| children(&self.nodes, n).into_iter().filter(takes_requests).collect();
+        let after = reachable(from, next).into_iter().chain([from]);
         &BTreeSet::from_iter(after) & &with_upstream(&self.nodes, to)
     }
 
@@ -63,7 +65,10 @@ impl TopologyWriter {
     /// whether no further one follows.
     pub(crate) fn request_hops(&self, source: &RequestSource) -> Vec<(usize, bool)> {
         let (nodes, path) = (&self.nodes, self.path(&source.admit, &source.respond));
-        let resumes = |n: &&usize| nodes[**n].parents.is_empty() || async_settings(&nodes[**n]).is_some();
+        // `join_many` can forward a record long after its source has read it.
+        let joins_many = |n: &usize| nodes[*n].role == Role::JoinMany;
+        let is_source = |node: &Node| node.parents.is_empty() && !node.children.iter().any(joins_many);
+        let resumes = |n: &&usize| is_source(&nodes[**n]) || joins_many(n) || async_settings(&nodes[**n]).is_some();
         let is_last = |n: usize| {
             !descendants(nodes, n)
                 .intersection(&path)
@@ -108,7 +113,9 @@ impl TopologyWriter {
         plan.reply_nodes
             .extend(reply_nodes.iter().map(|n| nodes[*n].name.clone()));
         // Another service may return the ticket with its response, in a stream that also leads to `reply`.
-        let has_other_input = |n: &usize| nodes[*n].parents.iter().any(|parent| !path.contains(parent));
+        let has_other_input = |n: &usize| {
+            nodes[*n].role != Role::JoinMany && nodes[*n].parents.iter().any(|parent| !path.contains(parent))
+        };
         let needs_ticket = !is_exact && path.iter().skip(1).any(has_other_input);
         let headers = [source.headers, (!needs_ticket).then_some(TICKET).as_slice()].concat();
         for node in reachable_from(nodes, admit)

@@ -25,6 +25,7 @@ use self::{
 };
 use crate::{
     engine::{AnyPort, BoxError, ProcessError, factory::ObservesOrder, port},
+    operators::requests::Hop,
     options::Joined,
     serde::{BytesSerde, OptionSerde, SharedSerde},
     store::composite::operator_store,
@@ -196,6 +197,7 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
             let key = join.table_key.clone();
             port::<K, Request<KT>>(KeySink { topic, key })
         });
+        writer.set_role(&self.named("keys-sink"), Role::JoinManyKeys);
     }
 
     /// Returns the name of the node that reads the table.
@@ -240,6 +242,7 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
             Ok(port(JoinRows {
                 join: join.clone(),
                 buffer,
+                hop: Hop::take(scope)?,
                 children: scope.children()?,
             }))
         });

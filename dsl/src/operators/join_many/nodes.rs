@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     engine::{Children, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext},
+    operators::requests::Hop,
     serde::{framing::Malformed, read},
     table::{encode, faults, getter::ValueGetter},
 };
@@ -83,6 +84,7 @@ impl<K, V, KT, VT, VR> Receiver<RawKey, Vec<u8>> for FindRow<K, V, KT, VT, VR> {
 pub(super) struct JoinRows<K, V, KT, VT, VR> {
     pub(super) join: Arc<Join<K, V, KT, VT, VR>>,
     pub(super) buffer: Rc<RefCell<Buffer>>,
+    pub(super) hop: Hop,
     pub(super) children: Children<K, VR>,
 }
 
@@ -125,7 +127,7 @@ impl<K, V, KT, VT, VR> JoinRows<K, V, KT, VT, VR> {
         };
         let record = WaitingRecord::read(bytes).map_err(|_| malformed(name))?;
         let (timestamp, headers) = (record.timestamp, &record.headers);
-        match cx.call(name, || self.result(&record, complete.rows.as_deref())) {
+        let join = || match cx.call(name, || self.result(&record, complete.rows.as_deref())) {
             Ok(Ok(Some((key, result)))) => self
                 .children
                 .forward(cx, Record::new(&key, &result, timestamp, headers)),
@@ -137,7 +139,8 @@ impl<K, V, KT, VT, VR> JoinRows<K, V, KT, VT, VR> {
                 context.source = Some(Rc::new(SourceRecord { key, value }));
                 cx.with_context(&context, || cx.operator_failed(error, timestamp, headers))
             }
-        }
+        };
+        self.hop.follow(cx, timestamp, headers, join)
     }
 }
 
