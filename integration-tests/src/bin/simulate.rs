@@ -63,6 +63,7 @@ fn main() -> ExitCode {
 fn combinations(options: &Options) -> bool {
     let passes = |mode: Mode| match options.mutants {
         true => mode.detects_all(&(options.from..options.from + options.seeds)),
+        false if options.with.is_some() => run_with_operator(options, mode),
         false => run(&Options {
             from: options.from + mode.first_seed(),
             ..options.clone()
@@ -80,6 +81,26 @@ fn combinations(options: &Options) -> bool {
         return false;
     }
     modes.filter(|mode| !passes(*mode)).count() == 0
+}
+
+fn run_with_operator(options: &Options, mode: Mode) -> bool {
+    let (first, operator) = (
+        options.from + mode.first_seed(),
+        options.with.as_deref().unwrap_or_default(),
+    );
+    let (mut runs, mut failed) = (0, 0);
+    for seed in first..first + options.seeds {
+        let Some(combination) = Combination::of(seed).filter(|drawn| drawn.has_operator(operator)) else {
+            continue;
+        };
+        runs += 1;
+        if let Err(violation) = combination.run(false) {
+            failed += 1;
+            println!("FAILED: seed {seed}: {violation}");
+        }
+    }
+    println!("{mode:?}: {runs} seeds have {operator}, {failed} failed");
+    runs > 0 && failed == 0
 }
 
 fn operators(options: &Options) -> bool {

@@ -37,6 +37,9 @@ pub struct Options {
     /// With --combinations: run only this mode.
     #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves", "exact"])]
     pub mode: Option<String>,
+    /// With --combinations: run only the seeds whose topology has this operator, such as join_many.
+    #[arg(long, requires = "combinations", conflicts_with_all = ["mutants", "plan", "trace", "threads"])]
+    pub with: Option<String>,
     /// Print the topology and the input of the first seed of a combination, and a minimal case if it fails.
     #[arg(long, conflicts_with = "trace")]
     pub plan: bool,
