@@ -21,6 +21,8 @@ mod async_calls {}
 mod requests {}
 #[doc = include_str!("../docs/keys.md")]
 mod keys {}
+#[doc = include_str!("../docs/versions.md")]
+mod versions {}
 #[doc = include_str!("../docs/timers.md")]
 mod timers {}
 #[doc = include_str!("../docs/ttl.md")]

@@ -10,6 +10,7 @@ use crate::{
         serde::{IntoSerde, SerdeContext},
     },
     error::Result,
+    runtime::versions::service::Switch,
 };
 
 /// A record as a `read_committed` consumer sees it.
@@ -43,11 +44,18 @@ pub struct Run {
     pub(super) steps: u64,
     pub(super) virtual_ms: u64,
     pub(super) recovery_ms: u64,
+    pub(super) switches: Vec<Switch>,
     pub(super) observed: Vec<Observed>,
     pub(super) trace: Option<String>,
 }
 
 impl Run {
+    /// Returns the promotions that have changed the live version. Not a stable interface.
+    #[doc(hidden)]
+    pub fn switches(&self) -> &[Switch] {
+        &self.switches
+    }
+
     /// Returns the seed.
     pub fn seed(&self) -> u64 {
         self.seed

@@ -1,5 +1,6 @@
 //! The phases of one simulation: faults, recovery, a clean shutdown and the final checks.
 
+mod promotions;
 mod rollout;
 mod stage;
 mod state_move;
@@ -31,6 +32,7 @@ use crate::{
         memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind},
     },
     metrics::MetricsSnapshot,
+    runtime::versions::service::Switch,
     task::task_name,
 };
 
@@ -67,6 +69,7 @@ pub(super) struct Simulation<'a> {
     rejections: Option<Vec<crate::Error>>,
     /// Whether the deployment is a rolling restart. Only then may the group reject an instance that has started.
     mixes_versions: bool,
+    switches: Vec<Switch>,
 }
 
 impl<'a> Simulation<'a> {
@@ -129,6 +132,7 @@ impl<'a> Simulation<'a> {
             script_errors: None,
             rejections: None,
             mixes_versions: false,
+            switches: Vec::new(),
         })
     }
 
@@ -149,6 +153,7 @@ impl<'a> Simulation<'a> {
                 steps: world.trace.lines,
                 virtual_ms: world.now_us / MS,
                 recovery_ms,
+                switches: self.switches,
                 observed: std::mem::take(&mut world.observed),
                 trace: world.trace.text.take(),
             }),
@@ -163,8 +168,10 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// Returns the committed records and the recovery time.
-    fn run_phases(&mut self) -> StepResult<(Records, u64)> {
+    fn change_versions(&mut self) -> StepResult {
+        if let Some((follower, force)) = self.plan.follower.clone() {
+            return self.run_promotions(follower, force);
+        }
         let mut rollouts = self.plan.rollouts.iter();
         if rollouts.any(|rollout| rollout.may_be_rejected() && rollout.grown.is_empty()) {
             self.without_input(Self::wait_until_started)?;
@@ -175,6 +182,12 @@ impl<'a> Simulation<'a> {
                 break;
             }
         }
+        Ok(())
+    }
+
+    /// Returns the committed records and the recovery time.
+    fn run_phases(&mut self) -> StepResult<(Records, u64)> {
+        self.change_versions()?;
         self.advance(micros(self.plan.fault_period) + self.feed.delay_us, |_| Ok(false))?;
         let faults_ended_at = self.end_faults();
         let within = faults_ended_at + self.plan.recovery_bound_us();
@@ -206,7 +219,9 @@ impl<'a> Simulation<'a> {
             ));
         }
         self.drain()?;
-        let disks = self.instances.iter().map(|i| (i.index, &i.disk));
+        let is_checked =
+            |i: &&Instance| self.plan.follower.is_none() || i.config.application_id == self.plan.config.application_id;
+        let disks = self.instances.iter().filter(is_checked).map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(&self.plan, disks, self.compacted)?;
         self.record_totals(rows)?;
         if let Some(external) = &self.feed.external {
@@ -500,7 +515,7 @@ impl<'a> Simulation<'a> {
                     error.kind(),
                     crate::ErrorKind::Retry | crate::ErrorKind::BrokerUnavailable
                 );
-            let is_tolerated = is_outage && self.plan.rollouts.iter().any(|rollout| rollout.may_be_rejected());
+            let is_tolerated = is_outage && self.plan.is_long();
             if let Some(errors) = &mut self.script_errors {
                 if !is_outage {
                     errors.push((index, error.clone()));
@@ -597,7 +612,15 @@ impl<'a> Simulation<'a> {
 fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
     (plan.restart_after)(error)
         || plan.denials && (denied || is_denial(error))
+        || plan.follower.is_some() && is_caused_by_role(error)
         || !plan.growing.is_empty() && is_caused_by_added_partitions(error)
+}
+
+/// A follower may start before the live version, and a retired version is started again.
+fn is_caused_by_role(error: &crate::Error) -> bool {
+    ["it has no journal", "is retired"]
+        .iter()
+        .any(|cause| error.message().contains(cause))
 }
 
 /// Returns whether added partitions can explain the error. An instance that has not noticed the new partitions gets

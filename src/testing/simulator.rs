@@ -16,6 +16,7 @@ use crate::{
         serde::{IntoSerde, Serde},
     },
     runtime::shared::{blueprint::ErrorHandler, stop_flags::UncaughtAction},
+    versions::InDoubt,
 };
 
 /// Runs several instances of an application in this thread, with a simulated cluster, simulated time and injected
@@ -41,6 +42,10 @@ pub(super) struct Plan {
     pub(super) topology: Topology,
     pub(super) earlier_versions: Vec<Topology>,
     pub(super) rollouts: Vec<Rollout>,
+    /// A second version, and whether one promotion is forced.
+    pub(super) follower: Option<(Version, Option<InDoubt>)>,
+    /// The topics that are tables, although they keep all records.
+    tables: Vec<String>,
     pub(super) instances: usize,
     pub(super) standbys: usize,
     pub(super) topics: Vec<(String, i32)>,
@@ -137,6 +142,8 @@ impl Simulator {
                 topology,
                 earlier_versions: Vec::new(),
                 rollouts: Vec::new(),
+                follower: None,
+                tables: Vec::new(),
                 instances: 2,
                 standbys: 0,
                 topics: Vec::new(),
@@ -216,6 +223,24 @@ impl Simulator {
         if let Some(rollout) = self.plan.rollouts.last_mut() {
             (rollout.expects_acceptance, rollout.deleted) = (true, deleted);
         }
+        self
+    }
+
+    /// Runs another version on every second instance, and promotes the two in turn. The output topics in `tables` count as
+    /// compacted. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_follower(
+        mut self,
+        (id, topology): (&str, Topology),
+        force: Option<InDoubt>,
+        tables: Vec<String>,
+    ) -> Self {
+        let mut config = (*self.plan.config).clone();
+        config.follow = Some(std::mem::replace(&mut config.application_id, id.to_owned()));
+        config.adapt_to(&topology);
+        let config = Arc::new(config);
+        (self.plan.follower, self.plan.tables) = (Some((Version { config, topology }, force)), tables);
         self
     }
 
@@ -539,8 +564,16 @@ impl Plan {
             .any(|name| **name == *topic)
         {
             true => crate::client::REQUEST_TOPIC_CONFIGS,
+            false if self.tables.iter().any(|table| table == topic) => {
+                &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "86400000")]
+            }
             false => &[],
         }
+    }
+
+    /// Whether faults can last longer than `startup_timeout`.
+    pub(super) fn is_long(&self) -> bool {
+        self.follower.is_some() || self.rollouts.iter().any(Rollout::may_be_rejected)
     }
 
     pub(super) fn version(&self) -> Version {

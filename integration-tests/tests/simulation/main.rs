@@ -359,6 +359,15 @@ fn results_match_the_model_after_moving_to_more_partitions() {
 }
 
 #[test]
+fn results_match_the_model_of_the_version_that_is_live() {
+    let first = Mode::Versions.first_seed();
+    let tally = run_without_failure(first..first + 6);
+    for event in ["version promoted", "version rolled back"] {
+        assert!(tally.happened.contains_key(event), "no {event}");
+    }
+}
+
+#[test]
 fn a_repartition_partition_with_only_markers_does_not_prevent_a_move() {
     run_without_failure(3_710_851_746_376..3_710_851_746_377);
 }

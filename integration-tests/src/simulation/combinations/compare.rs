@@ -77,7 +77,7 @@ pub(super) fn expected_sequences(plan: &Plan, results: &Results) -> Vec<Sequence
 }
 
 /// Returns the `(key, value, time)` of each record that the model writes to `topic`.
-fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Vec<(i64, i64, i64)> {
+pub(super) fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Vec<(i64, i64, i64)> {
     let numbers = |r: &Record| (written_key(plan, node, topic, r.key), r.new.unwrap_or(DELETED), r.time);
     let late = results.late.iter().filter(|(n, _)| *n == node);
     match topic == OUTPUT {

@@ -18,6 +18,7 @@ mod ingress;
 mod model;
 mod plan;
 mod replay;
+mod versions;
 mod warm_start;
 
 use std::collections::BTreeMap;
@@ -39,6 +40,8 @@ pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 8;
 /// The other modes fill the range up to the operator suites, so this one takes half of the last mode's seeds.
 const EXACT_SEEDS: Range<u64> = FIRST_SEED + CLASSIC_SEEDS - SEEDS_PER_MODE / 2..FIRST_SEED + CLASSIC_SEEDS;
+/// This one takes half of the rest.
+const VERSIONS_SEEDS: Range<u64> = EXACT_SEEDS.start - SEEDS_PER_MODE / 4..EXACT_SEEDS.start;
 /// The other modes in the order of their seed ranges. Tests name seeds, so this order must not change.
 const MODES_BY_SEED: [Mode; 8] = [
     Mode::Ordered,
@@ -92,11 +95,13 @@ pub enum Mode {
     Moves,
     /// `exact()` with any topology and faulty producers: after the edits that rejections suggest, the results are the model's.
     Exact,
+    /// Two exact topologies are promoted in turn: each result is the model's for the version that was live at its clock.
+    Versions,
 }
 
 impl Mode {
     /// All modes.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
@@ -106,12 +111,16 @@ impl Mode {
         Self::Changes,
         Self::Moves,
         Self::Exact,
+        Self::Versions,
     ];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
         if EXACT_SEEDS.contains(&seed) {
             return Some(Self::Exact);
+        }
+        if VERSIONS_SEEDS.contains(&seed) {
+            return Some(Self::Versions);
         }
         let index = seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE;
         MODES_BY_SEED.get(index as usize).copied()
@@ -121,6 +130,9 @@ impl Mode {
     pub fn first_seed(self) -> u64 {
         if self == Self::Exact {
             return EXACT_SEEDS.start;
+        }
+        if self == Self::Versions {
+            return VERSIONS_SEEDS.start;
         }
         let earlier = MODES_BY_SEED.iter().take_while(|mode| **mode != self).count();
         FIRST_SEED + earlier as u64 * SEEDS_PER_MODE
@@ -140,7 +152,7 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Moves | Self::Exact => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Moves | Self::Exact | Self::Versions => &[],
             Self::Changes => &["OrderedRouteLost"],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
@@ -166,6 +178,7 @@ impl Mode {
             Self::Changes => "changed combinations",
             Self::Moves => "moved combinations",
             Self::Exact => "exact combinations",
+            Self::Versions => "promoted combinations",
         }
     }
 }
@@ -175,6 +188,7 @@ pub struct Combination {
     seed: u64,
     plan: Plan,
     results: Results,
+    follower: Option<(Plan, Results)>,
     /// Why an exact topology cannot be run and compared.
     violation: Option<String>,
 }
@@ -184,9 +198,13 @@ impl Combination {
     pub fn of(seed: u64) -> Option<Self> {
         let mode = Mode::of(seed)?;
         let contract = match mode {
-            Mode::Ordered | Mode::Replay | Mode::History | Mode::Changes | Mode::Moves | Mode::Exact => {
-                Contract::Ordered
-            }
+            Mode::Ordered
+            | Mode::Replay
+            | Mode::History
+            | Mode::Changes
+            | Mode::Moves
+            | Mode::Exact
+            | Mode::Versions => Contract::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Contract::Convergence,
             Mode::AtLeastOnce => Contract::NoLoss,
             Mode::Unordered => Contract::Unordered,
@@ -199,6 +217,16 @@ impl Combination {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw, seed - mode.first_seed()),
             Mode::Moves => growth::plan(&mut draw),
+            Mode::Versions => {
+                let [(plan, results), follower] = versions::plans(&mut draw);
+                return Some(Self {
+                    seed,
+                    plan,
+                    results,
+                    follower: Some(follower),
+                    violation: None,
+                });
+            }
             Mode::Exact => draw::exact_plan(&mut draw),
             _ => draw::plan(&mut draw, contract),
         };
@@ -223,6 +251,7 @@ impl Combination {
             seed,
             plan,
             results,
+            follower: None,
             violation,
         }
     }
@@ -266,6 +295,18 @@ impl Combination {
     }
 
     pub(super) fn run_with(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
+        match &self.follower {
+            Some((plan, results)) => versions::run(
+                self.seed,
+                [(&self.plan, &self.results), (plan, results)],
+                adjust,
+                keeps_trace,
+            ),
+            None => self.run_cases(adjust, keeps_trace),
+        }
+    }
+
+    fn run_cases(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
         let Self {
             seed, plan, results, ..
         } = self;
@@ -320,6 +361,12 @@ impl Combination {
     /// Describes the plan. If the plan fails, also shrinks it and describes the smallest plan that still fails.
     pub fn explain(self) -> String {
         let text = self.plan.to_string();
+        if let Some((follower, _)) = &self.follower {
+            return format!(
+                "{text}\nfollower: {follower}{}",
+                self.run(false).err().unwrap_or_else(|| "passed".to_owned())
+            );
+        }
         let without_faults = |simulator: Simulator| simulator.faults(Faults::none());
         let (adjust, faults): (Adjust<'_>, _) = match self.run_with(&without_faults, false) {
             Err(_) => (&without_faults, "without"),

@@ -194,7 +194,11 @@ impl NodeBuilder<'_> {
                 .flat_map_values_with_key(move |k, v| algebra.copies(*k, *v)),
             Op::SelectKey { keys } => self.stream(0)?.select_key(move |k, v| algebra.new_key(*k, *v, keys)),
             Op::Repartition { explicit: false } | Op::ManyKeys | Op::ManyResult => self.stream(0)?.clone(),
-            Op::Repartition { .. } if self.plan.is_only_exact() => self.stream(0)?.repartition(),
+            Op::Repartition { .. }
+                if self.plan.is_only_exact() && self.plan.partitions_of(0) == self.plan.partitions =>
+            {
+                self.stream(0)?.repartition()
+            }
             Op::Repartition { explicit: true } => {
                 let options = Repartitioned::default().partitions(self.plan.partitions);
                 self.stream(0)?.repartition_with(options)

@@ -127,6 +127,31 @@ pub(super) fn branch(draw: &mut SeedRng, plan: &Plan) -> Option<Vec<Node>> {
     Some(generator.plan.nodes.split_off(plan.nodes.len()))
 }
 
+/// Returns an exact plan with the same input: some of the first nodes of `plan`, and then others. A single stream may get
+/// another partition count.
+pub(super) fn sibling(draw: &mut SeedRng, plan: &Plan) -> Option<Plan> {
+    let last_source = plan.sources().last()?;
+    let mut generator = Generator {
+        draw,
+        plan: plan.clone(),
+        depth: 1,
+        allows_cycles: false,
+    };
+    let changes_count = last_source == 0 && matches!(plan.nodes[0].op, Op::Source { .. }) && generator.one_in(2);
+    let kept = generator.draw.next_below((plan.nodes.len() - last_source) as u64) as usize;
+    let mut at = if changes_count { 0 } else { last_source + kept };
+    generator.plan.nodes.truncate(at + 1);
+    generator.plan.exact.as_mut()?.output = None;
+    if changes_count && !plan.producers(0).is_repartitioned {
+        generator.plan.partitions = plan.partitions % 3 + 1;
+        at = generator.add(Op::Repartition { explicit: true }, &[0])?;
+    }
+    let (at, length) = (generator.node(at).can_end().then_some(at)?, generator.pick(&[1, 2, 3]));
+    let last = generator.chain(at, length)?;
+    generator.repartition_if_rekeyed(last, true)?;
+    Some(generator.plan).filter(|sibling| sibling.sources().eq(plan.sources()) && results(sibling).is_some())
+}
+
 /// Returns a copy of the plan in which node `at` has the operator `op`, or `None` if any `Node::defined` would change.
 pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
     let mut edited = Plan {

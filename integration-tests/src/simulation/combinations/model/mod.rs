@@ -91,6 +91,8 @@ pub(super) struct Results {
     pub(super) output: Vec<Record>,
     /// The late records, each with the node that rejected it.
     pub(super) late: Vec<(usize, Record)>,
+    /// The clock at each record of `output`, and at each of `late`.
+    pub(super) clocks: [Vec<i64>; 2],
     /// The number of records that were late for at least one window or row.
     pub(super) late_updates: usize,
     /// The kinds of input that occurred whose results only an exact topology defines.
@@ -285,12 +287,14 @@ impl Model<'_> {
         self.results.late_updates += 1;
         if self.plan.writes(self.clock, false) {
             self.results.late.push((n, record));
+            self.results.clocks[1].push(self.clock);
         }
     }
 
     fn forward(&mut self, n: usize, record: Record) {
         if n == self.plan.output_node() && self.plan.writes(self.clock, true) {
             self.results.output.push(record);
+            self.results.clocks[0].push(self.clock);
         }
         for child in 0..self.children[n].len() {
             let (child, side) = self.children[n][child];

@@ -1,0 +1,203 @@
+//! Runs two plans as versions of one service. The model runs each over all input, and knows nothing of journals or promotions.
+mod service;
+
+use std::collections::BTreeSet;
+
+use millstream::prelude::*;
+use millstream::testing::{Run, SeenRecord, Simulator};
+use millstream::versions::InDoubt;
+
+use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, in_group, pick};
+use super::case::{Adjust, NOW_MS, with_topics};
+use super::compare::{decode_number, difference, expected, sequences};
+use super::exact::{edit_until_accepted, producers};
+use super::model::{self, Results};
+use super::plan::{APPLICATION, Defined, OUTPUT, Op, Plan};
+use super::{build, draw};
+
+const FOLLOWER: &str = "next";
+const ORIGIN: i64 = NOW_MS - 7_200_000;
+/// The time over which the input is written, apart from the waits between promotions.
+const INPUT_MS: u64 = 6_000;
+
+type Both<'a> = [(&'a Plan, &'a Results); 2];
+
+/// Returns two accepted plans that read the same topics.
+pub(super) fn plans(draw: &mut SeedRng) -> [(Plan, Results); 2] {
+    // The mode `exact` reports a plan that no edit can help.
+    let accepted = |mut plan: Plan| edit_until_accepted(&mut plan).ok().map(|results| (plan, results));
+    let globals = |plan: &Plan| {
+        BTreeSet::from_iter((0..plan.nodes.len()).filter(|n| matches!(plan.nodes[*n].op, Op::GlobalJoin { .. })))
+    };
+    draw.is_recorded = false;
+    loop {
+        let Some(first) = accepted(draw::exact_plan(draw).0) else {
+            continue;
+        };
+        let mut siblings = (0..10).filter_map(|_| accepted(draw::sibling(draw, &first.0)?));
+        let second = siblings.find(|(plan, results)| {
+            plan.sources().eq(first.0.sources())
+                && globals(plan).is_subset(&globals(&first.0))
+                && !results.output.is_empty()
+        });
+        if let Some(second) = second {
+            return [first, second];
+        }
+    }
+}
+
+/// Returns the simulator of the first version.
+fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
+    let config = StreamsConfig::new(APPLICATION)
+        .journal(days(1))
+        .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
+        .commit_when_idle(commits_when_idle(seed))
+        .rebalance_timeout(REBALANCE_TIMEOUT)
+        .repartition_purge_interval(seconds(1))
+        .stream_threads(pick(draw, &[1, 1, 1, 2]))
+        .buffered_records_per_partition(pick(draw, &[2, 20, 1_000]));
+    let (instances, standbys) = pick(draw, &[(2, 0), (2, 0), (2, 0), (3, 0), (4, 0), (4, 1)]);
+    let config = in_group(
+        config,
+        pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]),
+        standbys,
+    );
+    Simulator::new(config, topology)
+        .instances(instances)
+        .standbys(standbys)
+        .lasting(millis(INPUT_MS))
+}
+
+pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
+    let run = |name: &str, simulator: Simulator, check: &dyn Fn(&Run) -> Result<u64, String>| {
+        let simulator = adjust(simulator);
+        let run = if keeps_trace {
+            simulator.trace(seed)
+        } else {
+            simulator.run(seed)
+        };
+        let run =
+            run.map_err(|failure| format!("{}{name}: {}", failure.trace().unwrap_or_default(), failure.violation()))?;
+        let switches = Vec::from_iter(run.switches().iter().map(|s| (s.clock, s.force, s.in_doubt_from)));
+        let compared = check(&run)
+            .map_err(|text| format!("{}{name}: {text}, after {switches:?}", run.trace().unwrap_or_default()))?;
+        Ok::<_, String>((run, compared))
+    };
+    let (mut draw, [(first, _), (second, _)]) = (
+        SeedRng::new(seed.wrapping_mul(0xd6e8_feb8_6659_fd93).rotate_left(31)),
+        both,
+    );
+    let mut simulator = with_topics(
+        simulator(seed, &mut draw, build::topology(first, ORIGIN)?),
+        first,
+        std::slice::from_ref(first),
+        ORIGIN,
+    );
+    for topic in topics(second).difference(&topics(first)) {
+        simulator = simulator.topic(topic, 1);
+    }
+    // Some of the input is a backlog.
+    let (input, backlog_ms) = (model::stamped_input(first), pick(&mut draw, &[0, 0, 0, INPUT_MS / 2]));
+    for (time, _, record) in &input {
+        let written_ms = INPUT_MS * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64;
+        simulator = producers::feed(
+            simulator,
+            first,
+            record,
+            (ORIGIN, millis(if written_ms < backlog_ms { 0 } else { written_ms })),
+        );
+    }
+    let is_table = defined(both, OUTPUT) == Defined::LastValues || draw.next_below(8) == 0;
+    let force = pick(
+        &mut draw,
+        &[None, None, None, None, Some(InDoubt::Repeat), Some(InDoubt::Omit)],
+    );
+    let tables = Vec::from_iter(is_table.then(|| OUTPUT.to_owned()));
+    let simulator = simulator.with_follower((FOLLOWER, build::topology(second, ORIGIN)?), force, tables);
+    let compare = |run: &Run| {
+        let all = &topics(first) | &topics(second);
+        all.iter()
+            .map(|topic| compare(both, run, topic, is_table && topic == OUTPUT))
+            .sum::<Result<u64, String>>()
+    };
+    let service = service::Service::draw(&mut draw);
+    Ok([
+        run("topologies", simulator, &compare)?,
+        run(&format!("{service:?}"), service.simulator(seed, &mut draw)?, &|run| {
+            service.check(run)
+        })?,
+    ])
+}
+
+fn topics(plan: &Plan) -> BTreeSet<String> {
+    plan.outputs().into_iter().map(|(_, topic, _)| topic).collect()
+}
+
+/// Returns what both plans define about a topic.
+fn defined(both: Both<'_>, topic: &str) -> Defined {
+    let outputs = both.iter().flat_map(|(plan, _)| plan.outputs());
+    outputs
+        .filter(|output| output.1 == topic)
+        .map(|output| output.2)
+        .max()
+        .unwrap_or(Defined::Nothing)
+}
+
+/// Returns the model's records of a topic whose clock is after `after` and up to `until`.
+fn between((plan, results): (&Plan, &Results), topic: &str, (after, until): (i64, i64)) -> Vec<(i64, i64, i64)> {
+    let is_within = |clock: &i64| ORIGIN + clock > after && ORIGIN + clock <= until;
+    let (mut part, [mut output, mut late]) = (results.clone(), results.clocks.each_ref().map(|clocks| clocks.iter()));
+    part.output.retain(|_| output.next().is_some_and(is_within));
+    part.late.retain(|_| late.next().is_some_and(is_within));
+    let writers = plan.outputs().into_iter().filter(|output| output.1 == topic);
+    writers
+        .flat_map(|(node, ..)| expected(plan, &part, node, topic))
+        .collect()
+}
+
+fn compare(both: Both<'_>, run: &Run, topic: &str, is_table: bool) -> Result<u64, String> {
+    let decode = |r: &SeenRecord| {
+        (
+            decode_number(r.key.as_deref()),
+            decode_number(r.value.as_deref()),
+            r.timestamp - ORIGIN,
+        )
+    };
+    let (found, last) = (
+        Vec::from_iter(run.records(topic).iter().map(decode)),
+        both[run.switches().len() % 2],
+    );
+    let (mut before, mut in_doubt, mut from) = (Vec::new(), Vec::new(), i64::MIN);
+    for (n, switch) in run.switches().iter().enumerate().filter(|_| !is_table) {
+        let certain = switch.in_doubt_from.map_or(switch.clock, |first| from.max(first - 1));
+        before.extend(between(both[n % 2], topic, (from, certain)));
+        in_doubt = between(both[n % 2], topic, (certain, switch.clock));
+        from = if switch.force == Some(InDoubt::Repeat) {
+            certain
+        } else {
+            switch.clock
+        };
+    }
+    let defined = match (is_table, defined(if is_table { [last; 2] } else { both }, topic)) {
+        (true, Defined::Sequence | Defined::LastValues) => Defined::LastValues,
+        (false, defined @ (Defined::Sequence | Defined::Records)) => defined,
+        _ => return Ok(0),
+    };
+    // The dead version has written those results in doubt that the topic has beyond the certain ones.
+    let (after, mut surplus) = (between(last, topic, (from, i64::MAX)), found.clone());
+    let mut take = |record: &(i64, i64, i64)| {
+        surplus
+            .iter()
+            .position(|other| other == record)
+            .map(|n| surplus.remove(n))
+            .is_some()
+    };
+    before.iter().chain(&after).for_each(|record| _ = take(record));
+    in_doubt.retain(take);
+    let [found, expected] =
+        [found, [before, in_doubt, after].concat()].map(|records| sequences(records, defined, i64::MAX));
+    match difference(&found, &expected) {
+        Some(difference) => Err(format!("{topic} differs from the model ({defined:?}): {difference}")),
+        None => Ok(expected.values().map(|sequence| sequence.len() as u64).sum()),
+    }
+}
