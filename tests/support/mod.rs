@@ -292,8 +292,14 @@ pub fn visit(cluster: &dyn Cluster, topic: &str, isolation: Isolation, mut f: im
 
 /// Calls `f` with every visible record.
 pub fn visit_records(cluster: &dyn Cluster, topic: &str, isolation: Isolation, mut f: impl FnMut(RawRecord<'_>)) {
-    for partition in 0..PARTITIONS {
-        visit_partition(cluster, &TopicPartition::new(topic, partition), isolation, &mut f);
+    let partitions = cluster
+        .admin("check")
+        .unwrap()
+        .partitions(&[topic.to_owned()], TIMEOUT)
+        .unwrap();
+    assert!(!partitions.is_empty(), "there is no topic {topic}");
+    for partition in partitions {
+        visit_partition(cluster, &partition, isolation, &mut f);
     }
 }
 

@@ -20,6 +20,8 @@ pub struct JournalSources {
     /// The topics that are read as tables.
     pub tables: BTreeSet<Arc<str>>,
     pub corrections: BTreeMap<Arc<str>, RawCorrector>,
+    /// The stores of the request IDs and of the replies, for each topic of requests.
+    pub request_stores: Vec<[Arc<str>; 2]>,
 }
 
 impl std::fmt::Debug for JournalSources {
@@ -106,16 +108,6 @@ impl Topology {
         self.inner
             .after_skipped_calls()
             .all(|(_, node)| node.sink_topic() != topic)
-    }
-
-    /// Returns the stores of the request IDs and of the replies, for each topic of requests.
-    pub fn request_stores(&self) -> Vec<[String; 2]> {
-        let nodes = self.inner.nodes.iter().filter(|node| node.role == Role::Requests);
-        let topics = nodes
-            .flat_map(|node| &node.stores)
-            .filter_map(|store| store.strip_suffix("-request-ids"));
-        let stores = |topic| [format!("{topic}-request-ids"), format!("{topic}-replies")];
-        BTreeSet::from_iter(topics).into_iter().map(stores).collect()
     }
 
     /// Returns for how long a record of a source topic can affect the state, with the store that contributes most.

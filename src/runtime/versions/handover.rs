@@ -14,7 +14,11 @@ use super::{
 };
 use crate::{
     cluster::{NoopWaker, Sent, TopicPartition},
-    dsl::{engine::RawRecord, topology::HistoryPlan},
+    dsl::{
+        engine::RawRecord,
+        operators::request_headers::{adopted_token, is_reply},
+        topology::HistoryPlan,
+    },
     runtime::{
         REQUEST_TIMEOUT,
         io::{
@@ -117,37 +121,41 @@ impl<'a> Handover<'a> {
 
     /// For each topic of requests, returns the changelogs of its IDs and its replies, in the old and in the new version.
     fn reply_changelogs(&self, switch: &Switch) -> Vec<[[String; 2]; 2]> {
-        let stores = self
-            .b
-            .topology
-            .request_stores()
-            .into_iter()
-            .filter(|_| switch.copies_replies);
-        let of_both = |stores: [String; 2]| {
+        let stores = self.b.topology.history_plan().journal.request_stores.iter();
+        let of_both = |stores: &[Arc<str>; 2]| {
             [&switch.from, &switch.to].map(|id| stores.each_ref().map(|store| format!("{id}-{store}-changelog")))
         };
-        stores.map(of_both).collect()
+        stores.filter(|_| switch.copies_replies).map(of_both).collect()
     }
 
     /// Replaces the new version's replies with those that the callers got. A request that it has dropped is not copied.
-    fn first_replies(&self, [[old_ids, old_replies], [new_ids, new_replies]]: &[[String; 2]; 2]) -> Writes {
-        let (row, topic) = (
-            |topic: &String, key: &Vec<u8>| self.tables[topic].rows.get(key),
-            Arc::<str>::from(&**new_replies),
-        );
-        let copies = self.tables[new_ids].rows.iter().filter_map(|(id, own)| {
-            let first = row(old_replies, row(old_ids, id)?.value.as_ref()?)?;
-            let computed = row(new_replies, own.value.as_ref()?);
-            // Any other state is that of a request which still waits for its result.
-            let is_reply = first.value.as_ref()?.first() == Some(&1);
-            let copy = || SourceRecord {
+    fn first_replies(&self, [old, new]: &[[String; 2]; 2]) -> Writes {
+        let [[old_ids, old_replies], [ids, replies]] =
+            [old, new].map(|topics| topics.each_ref().map(|topic| &self.tables[topic].rows));
+        let [ids_topic, replies_topic] = new.each_ref().map(|topic| Arc::<str>::from(topic.as_str()));
+        let copies = ids.iter().filter_map(|(id, own)| {
+            let first_token = old_ids.get(id)?.value.as_ref()?;
+            let first = old_replies
+                .get(first_token)
+                .filter(|row| row.value.as_deref().is_some_and(is_reply))?;
+            let token = adopted_token(first_token, own.value.as_ref()?, own.partition);
+            let computed = replies.get(&token);
+            let id = SourceRecord {
+                value: Some(token.clone()),
+                ..own.clone()
+            };
+            let reply = SourceRecord {
                 partition: computed.unwrap_or(own).partition,
-                key: own.value.clone(),
+                key: Some(token),
                 ..first.clone()
             };
-            (is_reply && computed.is_none_or(|computed| computed.value != first.value)).then(|| (topic.clone(), copy()))
+            let differs = computed.is_none_or(|computed| computed.value != first.value);
+            Some([
+                (id.value != own.value).then(|| (ids_topic.clone(), id)),
+                differs.then(|| (replies_topic.clone(), reply)),
+            ])
         });
-        copies.collect()
+        copies.flatten().flatten().collect()
     }
 
     /// Returns the timestamps from which the new version has all results, and from which their values are right.

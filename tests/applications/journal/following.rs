@@ -169,9 +169,10 @@ async fn a_request_that_the_live_version_has_rejected_does_not_count() {
 async fn corrections_reach_the_state_the_journal_and_an_output_table_until_a_rollback() {
     let site = Site::new(2);
     set_topic_config(&site.cluster, "decisions", "cleanup.policy", "compact");
-    site.write("payments", [("a", 90_000, ago(DAY)), ("b", 5, ago(DAY))]);
+    site.write("payments", [("b", 5, ago(DAY))]);
     let _live = site.up(site.first(), service(1)).await;
     site.pay("erased", "1", 7).await;
+    site.pay("a", "1", 90_000).await;
     let source = Consumed::topic("payments").correct(|card: &String, cents, _| match (card.as_str(), cents) {
         ("erased", _) => Correction::Drop,
         (_, Some(90_000)) => Correction::Replace(900),
@@ -179,6 +180,11 @@ async fn corrections_reach_the_state_the_journal_and_an_output_table_until_a_rol
     });
     let _next = site.up(site.second(), service_of(source, 30, 1)).await;
     site.promote("v2").await;
+    assert_eq!(
+        site.pay("a", "1", 90_000).await,
+        90_000,
+        "a retry has the original value"
+    );
     assert_eq!(site.pay("a", "2", 1).await, 901);
     for topic in site.cluster.topics().iter().filter(|topic| topic.starts_with("v2-")) {
         visit_records(&site.cluster, topic, Isolation::ReadUncommitted, |record| {

@@ -188,6 +188,11 @@ impl ReplyState {
     }
 }
 
+/// Returns whether a row of the reply store has a reply, instead of waiting for one.
+pub fn is_reply(row: &[u8]) -> bool {
+    matches!(ReplyStateSerde.deserialize(row), Ok(ReplyState::Replied(_)))
+}
+
 pub(super) struct ReplyStateSerde;
 
 impl Serde<ReplyState> for ReplyStateSerde {

@@ -1,5 +1,5 @@
 //! The record headers that callers and applications exchange. The `kafka_` names are those of Spring for Apache Kafka.
-pub use super::token::token_for_partition;
+pub use super::{format::is_reply, token::adopted_token};
 
 /// Identifies one attempt, and is copied to its reply.
 pub const CORRELATION_ID: &str = "kafka_correlationId";

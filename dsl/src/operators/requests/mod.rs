@@ -167,6 +167,11 @@ impl StreamsBuilder {
             reply_topics: replies.topics.clone(),
             headers: headers::OF_CALLERS,
         };
+        builder
+            .history
+            .journal
+            .request_stores
+            .push([&ids, &source.replies].map(|store| store.spec.name.clone()));
         let checks = Arc::new(RequestChecks {
             topic,
             in_arrival_order,

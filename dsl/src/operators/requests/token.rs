@@ -54,10 +54,14 @@ impl FirstAttempt {
     }
 }
 
-/// Returns the token under which a request is kept after its ID has been copied to another partition.
-pub fn token_for_partition(token: &[u8], partition: i32) -> Vec<u8> {
-    // The whole token takes the place of the ID, because equal offsets of different partitions may meet.
-    FirstAttempt::of(token).token(token, partition, 0, 0)
+/// Returns the token under which a new version keeps the reply that another has given under `first`. That is its `own`, unless
+/// a correction has replaced the value: a retry still has the original one.
+pub fn adopted_token(first: &[u8], own: &[u8], partition: i32) -> Vec<u8> {
+    let attempt = FirstAttempt::of(first);
+    match attempt.digest == FirstAttempt::of(own).digest {
+        true => own.to_vec(),
+        false => attempt.token(own, partition, 0, 0),
+    }
 }
 
 /// Returns the partition of the request, if the token is unsalted.

@@ -23,8 +23,8 @@ pub struct VersionMarks {
     pub unwritten_ms: i64,
     /// An upper bound for the clock that this input has ever caused.
     pub clock_ms: i64,
-    /// The source offset up to which the journal is whole. It falls behind if a task without a journal commits.
-    pub(super) journaled: i64,
+    /// The source offset up to which the journal is whole, or -1 before the end of a history. It falls behind if a task without a journal commits.
+    pub journaled: i64,
     /// The generation at which the version began to follow, or zero if this input has no `cursor`.
     pub(super) epoch: i64,
     pub(super) cursor: Cursor,

@@ -156,9 +156,8 @@ impl Task {
             Step::Hold => 0,
             _ if version.step < instruction.role_since => {
                 // The promotion has written the replies that callers got to the changelog, so restore them.
-                let mut stores = order.topology.request_stores().into_iter();
-                let has_replies =
-                    stores.any(|[_, replies]| self.changelogs.stores().iter().any(|s| *s.name == *replies));
+                let mut stores = order.topology.history_plan().journal.request_stores.iter();
+                let has_replies = stores.any(|names| self.changelogs.stores().iter().any(|s| names.contains(&s.name)));
                 version.awaits_reopening = has_replies && version.step > 0 && instruction.follows.is_none();
                 self.logs.wants_reopening |= version.awaits_reopening;
                 instruction.role_since
@@ -207,6 +206,9 @@ impl Task {
                 .position
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
+            if input.awaits_history {
+                marks.journaled = -1;
+            }
             (marks.epoch, marks.cursor) = (journal.epoch, journal.cursor);
         }
         marks
