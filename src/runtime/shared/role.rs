@@ -4,7 +4,15 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{cluster::Waker, task::order::version::Instruction};
+use crate::{
+    cluster::{Admin, Waker},
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::retry::{AUTHORIZATION_ERRORS, retry_if_transient},
+    },
+    task::order::version::{Instruction, versions_topic},
+};
 
 pub(crate) struct SharedRole {
     /// The name of the service.
@@ -92,4 +100,18 @@ impl SharedRole {
         (state.instruction, state.sources) = (Arc::new(instruction), sources);
         state.threads.values().for_each(|thread| thread.wake());
     }
+}
+
+/// Fails if the application is a version. Without `journal`, it would ignore its role and write beside the live one.
+pub(in crate::runtime) fn require_no_role(admin: &mut dyn Admin, id: &str) -> Result<()> {
+    let found = match admin.partition_counts(&[versions_topic(id)], REQUEST_TIMEOUT) {
+        Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) => None,
+        found => found.map_err(retry_if_transient)?.pop(),
+    };
+    found.map_or(Ok(()), |(topic, _)| {
+        let message = format!(
+            "the topic {topic} makes {id} a version of a service, which needs journal() and whose state does not move"
+        );
+        Err(Error::new(ErrorKind::TopologyChanged, message).advised("see docs/versions.md"))
+    })
 }

@@ -144,7 +144,8 @@ impl Coordinator<'_> {
             check_coverage(self.b, self.log.service.version(&switch.to)?, now_ms)?;
         }
         if switch.force.is_some() {
-            return Ok(());
+            self.old.read(&mut self.log, false).await?;
+            return Ok(self.old.require_whole_journals(&self.log)?);
         }
         self.new.read(&mut self.log, false).await?;
         if self.targets.is_empty() {

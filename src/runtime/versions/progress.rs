@@ -1,7 +1,10 @@
 //! What the committed offsets of a version say about its tasks.
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use super::{log::Log, service::Program};
+use super::{
+    log::Log,
+    service::{Program, refusal},
+};
 use crate::{
     cluster::{GroupClient, GroupRequest, GroupResponse, NoopWaker, OffsetToCommit, TopicPartition},
     error::Result,
@@ -117,6 +120,21 @@ impl Progress {
 
     pub(super) fn clocks(&self) -> impl Iterator<Item = i64> {
         self.inputs.values().map(|input| input.marks.clock_ms)
+    }
+
+    /// Fails unless the journals lead up to the committed offsets, so that a follower can continue from those.
+    pub(super) fn require_whole_journals(&self, log: &Log<'_>) -> Result<()> {
+        let sources = self.program(log).sources;
+        for (TopicPartition { topic, partition }, InputProgress { committed, marks, .. }) in &self.inputs {
+            let has_run = marks.journaled < 0 || CommittedMetadata::decode(&committed.metadata).partition_time >= 0;
+            if sources.contains(&**topic) && has_run && marks.journaled != committed.offset {
+                return Err(refusal(format!(
+                    "the journal of {} lacks input of {topic}-{partition}: its task has last run without journal(), or has not finished its history",
+                    self.id
+                )));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn unwritten_from(&self) -> Option<i64> {

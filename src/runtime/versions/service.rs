@@ -4,17 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::task::order::version::versions_topic;
 use crate::{
     error::{Error, ErrorKind},
     task::order::version::{Instruction, SourceOffsets, Step},
 };
 
 pub(in crate::runtime) const FORMAT: u32 = 1;
-
-/// Returns the topic with the records of the service that this application began. That of a later version only names the service.
-pub fn versions_topic(application_id: &str) -> String {
-    format!("{application_id}-millstream-versions")
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {

@@ -108,3 +108,27 @@ async fn a_follower_that_lags_is_refused_and_excludes_another_promotion_meanwhil
     internal::retire(&site.cluster, "v2").unwrap();
     assert_says(&error_of(&slow).await.to_string(), "v2 is retired");
 }
+
+#[tokio::test]
+async fn an_instance_from_before_the_journal_stops_at_a_task_that_has_had_one() {
+    let (site, dir) = (Site::new(2), tempfile::tempdir().unwrap());
+    let copy = || exact(|builder| builder.stream::<String, i64>("payments").to("decisions"));
+    site.write("payments", CARDS.map(|card| (card, 1, ago(HOUR))));
+    let earlier = site.up(site.plain("v1").state_dir(dir.path()), copy()).await;
+    let later = site.up(site.first(), copy()).await;
+    let entries = || {
+        crate::support::records_in(
+            &site.cluster,
+            "v1-millstream-journal-payments",
+            Isolation::ReadCommitted,
+        )
+    };
+    site.until("a task with a journal", || entries() > 0).await;
+    let _next = site.second().start_on(site.cluster.clone(), copy()).await.unwrap();
+    let forced = site
+        .try_promote(Promotion::of("v2").force(millstream::versions::InDoubt::Omit))
+        .await;
+    assert_says(&forced.unwrap_err(), "has last run without journal()");
+    drain(later).await;
+    assert_says(&error_of(&earlier).await.to_string(), "needs journal()");
+}

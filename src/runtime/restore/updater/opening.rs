@@ -16,9 +16,10 @@ use crate::{
     runtime::{
         io::retry::retry_if_transient,
         restore::{history::HistoryInputs, identity::TaskLogMetadata, lookups::Lookups, source_tables::SourceTable},
+        shared::role::require_no_role,
     },
     state::{StoreIndex, TaskDatabase},
-    task::{CommittedInput, task_name},
+    task::{CommittedInput, order::version::VersionMarks, task_name},
 };
 
 const BATCH_TASKS: usize = 64;
@@ -95,6 +96,11 @@ impl StateUpdater {
     ) -> Result<OpeningPlan<'a>> {
         let mut inputs = self.inputs(subtopology, request, lookups, wall_ms)?;
         let (parts, task) = (&mut self.parts, request.task);
+        // This instance may have started before the journal was switched on.
+        let mut committed = inputs.iter().filter_map(|input| input.committed.as_ref());
+        if !parts.topology.is_version() && committed.any(|(_, metadata)| VersionMarks::of_offset(metadata).step > 0) {
+            require_no_role(parts.admin.as_mut(), &parts.application_id)?;
+        }
         let history = HistoryInputs::add(parts, request, &mut inputs, wall_ms)?;
         let tables = parts.source_tables(subtopology, task, &request.committed)?;
         let changelogs = parts.changelogs(subtopology, task, Some(&inputs), &tables, lookups)?;

@@ -16,13 +16,11 @@ use crate::{
     runtime::{
         REQUEST_TIMEOUT,
         connect::ConnectorSetup,
-        io::{
-            manifests::create_topic,
-            retry::{AUTHORIZATION_ERRORS, AttemptResult},
-        },
+        io::{manifests::create_topic, retry::AttemptResult},
+        shared::role::require_no_role,
         versions::{
             log::Log,
-            service::{Program, Service, Version, refusal, versions_topic},
+            service::{Program, Service, Version, refusal},
         },
     },
     task::CommittedMetadata,
@@ -41,8 +39,15 @@ pub(super) async fn inspect(
     connectors: &ConnectorSetup,
 ) -> AttemptResult<Option<Registration>> {
     let (config, id) = (session.config, &session.config.application_id);
+    let without_role = config
+        .move_state_from
+        .iter()
+        .chain(config.journal.is_none().then_some(id));
+    for id in without_role.filter(|_| topology.event_time().is_exact()) {
+        require_no_role(session.admin, id)?;
+    }
     let Some(retention) = config.journal else {
-        return require_no_version(session, topology).map(|()| None);
+        return Ok(None);
     };
     if let Some(obstacle) = topology.journal_obstacle() {
         return Err(Error::new(
@@ -102,25 +107,6 @@ pub(super) async fn inspect(
         version,
         topics,
     }))
-}
-
-/// A version that started without its journal would ignore its role, and write beside the live one.
-fn require_no_version(session: &mut Session<'_>, topology: &Topology) -> AttemptResult {
-    let topic = [versions_topic(&session.config.application_id)];
-    let found = match topology
-        .event_time()
-        .is_exact()
-        .then(|| session.admin.partition_counts(&topic, REQUEST_TIMEOUT))
-    {
-        Some(Err(error)) if AUTHORIZATION_ERRORS.contains(&error.code) => None,
-        found => found.transpose()?.and_then(|mut found| found.pop()),
-    };
-    found.map_or(Ok(()), |(topic, _)| {
-        Err(refusal(format!(
-            "{topic} makes the application a version of a service, so it needs journal()"
-        ))
-        .into())
-    })
 }
 
 fn check_follower(service: &Service, version: &Version, connectors: &ConnectorSetup) -> Result<(), Error> {

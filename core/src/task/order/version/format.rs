@@ -11,6 +11,11 @@ pub fn journal_topic(application_id: &str, source: &str) -> String {
     format!("{application_id}-millstream-journal-{source}")
 }
 
+/// Returns the topic with the records of the service that this application began. That of a later version only names the service.
+pub fn versions_topic(application_id: &str) -> String {
+    format!("{application_id}-millstream-versions")
+}
+
 /// Returns the topic that gets the output of a follower.
 pub fn results_topic(application_id: &str) -> String {
     format!("{application_id}-millstream-results")

@@ -11,7 +11,7 @@ mod withholding;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use format::{Entry, EntryKind, Withheld, journal_topic, results_topic, rows_topic};
+pub use format::{Entry, EntryKind, Withheld, journal_topic, results_topic, rows_topic, versions_topic};
 pub(in crate::task) use journal::Journal;
 pub(super) use journal::process;
 pub use marks::VersionMarks;
