@@ -135,7 +135,7 @@ async fn publish_24_partitions_through_a_lock(parameters: &str, duration: std::t
 
 #[tokio::test(flavor = "multi_thread")]
 async fn four_sessions_serve_24_partitions_with_the_users_lock_timeout() {
-    publish_24_partitions_through_a_lock("?options=-c%20lock_timeout%3D500", seconds(4)).await;
+    publish_24_partitions_through_a_lock("?options=-c%20lock_timeout%3D2000", seconds(6)).await;
 }
 
 mod extended {

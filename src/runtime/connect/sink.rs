@@ -38,6 +38,8 @@ use crate::{
 
 /// A full target is ordinary backpressure. It is reported only after this many attempts without progress.
 const UNREPORTED_FULL_ATTEMPTS: u32 = 4;
+/// An attempt that takes this long, such as one that waits for a lock, is reported at once.
+const SLOW_ATTEMPT: Duration = Duration::from_secs(2);
 const BATCH_BYTES: usize = 4 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// An unchanged offset is committed again this often, because it can expire or be overwritten by a previous owner.
@@ -57,6 +59,7 @@ enum Stage {
 struct Pipeline {
     writer: Writer,
     is_writing: bool,
+    write_began_at: Duration,
     /// The unwritten parts of a batch, as a stack. A rejected batch is halved repeatedly to find the rejected record.
     unwritten: Vec<Vec<SinkRecord>>,
     rejection: Option<Rejection>,
@@ -205,6 +208,7 @@ impl SinkWorker {
         self.stage = Stage::Publishing(Box::new(Pipeline {
             writer,
             is_writing: false,
+            write_began_at: Duration::ZERO,
             unwritten: Vec::new(),
             rejection: None,
             next: Default::default(),
@@ -249,8 +253,9 @@ impl SinkWorker {
                 return Err(adapter_failure(error, ErrorKind::Production));
             }
             pipeline.unwritten.extend((!records.is_empty()).then_some(records));
+            let is_stuck = written == 0 && now >= pipeline.write_began_at + SLOW_ATTEMPT;
             match self.retry.failures {
-                ..UNREPORTED_FULL_ATTEMPTS => self.retry.back_off(now),
+                ..UNREPORTED_FULL_ATTEMPTS if !is_stuck => self.retry.back_off(now),
                 _ => (self.retry).record_failure(&self.status, &adapter_error(error, ErrorKind::Production), now),
             }
         } else if records.len() > 1 {
@@ -285,6 +290,7 @@ impl SinkWorker {
                 offset.next = pipeline.position;
             }
             if pipeline.is_writing {
+                pipeline.write_began_at = now;
                 pipeline.writer.send(records);
                 // Start collecting the next batch now, because the worker may not be woken before the write ends.
                 pipeline.fetch(cx, &self.partition)?;
