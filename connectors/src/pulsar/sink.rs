@@ -12,6 +12,9 @@ use super::message::{hash, size, to_pulsar};
 
 const BATCH_MESSAGES: usize = 1000;
 const BATCH_BYTES: usize = 512 << 10;
+/// At a backlog quota, the broker closes a producer without confirming what is in flight, so that is repeated. A producer
+/// therefore pipelines only one message for each `PIPELINE.0` confirmed ones, but at least `PIPELINE.1`.
+const PIPELINE: (usize, usize) = (200, 16);
 
 pub(super) struct Writer {
     client: Client,
@@ -55,6 +58,7 @@ impl Writer {
             self.publishers.push(Publisher {
                 producer,
                 written: Vec::new(),
+                confirmed: 0,
             });
         }
         self.next_partition_check = Instant::now() + PARTITION_CHECK_INTERVAL;
@@ -128,16 +132,24 @@ struct Publisher {
     producer: Producer<TokioExecutor>,
     /// The offsets of the last write that the broker has confirmed.
     written: Vec<i64>,
+    /// The number of confirmed messages of all writes.
+    confirmed: usize,
 }
 
 impl Publisher {
     /// Sends the messages in groups, each as a batch or pipelined, and each after all receipts for the previous one.
     async fn publish(&mut self, messages: Vec<(i64, Message)>, batch_bytes: usize) -> Result<(), Error> {
         let (mut messages, mut result) = (messages.into_iter().peekable(), Ok(()));
+        let is_batched = self.producer.options().batch_size.is_some();
         while result.is_ok() && messages.peek().is_some() {
+            let limit = if is_batched {
+                BATCH_MESSAGES
+            } else {
+                (self.confirmed / PIPELINE.0).clamp(PIPELINE.1, BATCH_MESSAGES)
+            };
             let (mut receipts, mut bytes) = (Vec::new(), 0);
             while result.is_ok()
-                && receipts.len() < BATCH_MESSAGES
+                && receipts.len() < limit
                 && let Some((offset, message)) =
                     messages.next_if(|(_, next)| bytes == 0 || bytes + size(next) <= batch_bytes)
             {
@@ -148,12 +160,15 @@ impl Publisher {
                     .await
                     .map(|receipt| receipts.push((offset, receipt)));
             }
-            if self.producer.options().batch_size.is_some() {
+            if is_batched {
                 self.producer.send_batch().await?;
             }
             for (offset, receipt) in receipts {
                 match receipt.await {
-                    Ok(_) => self.written.push(offset),
+                    Ok(_) => {
+                        self.written.push(offset);
+                        self.confirmed += 1;
+                    }
                     Err(error) if is_rejection(&error) => result = result.and(Err(error)),
                     // Later messages are repeated with this one, so that the last value of a key stays the last.
                     Err(error) => return Err(error),
