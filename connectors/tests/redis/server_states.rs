@@ -119,8 +119,8 @@ async fn a_cluster_is_refused_by_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_prefix_under_the_same_name_is_reported() {
     let ((_server, url), app) = (start(), Application::new());
-    app.write(&[("a", "1")]);
     for (prefix, warns) in [("v1:", false), ("v1:", false), ("v2:", true)] {
+        app.write(&[("a", "1")]);
         app.run(app.builder().sink(TOPIC, Redis::keys(&url, prefix))).await;
         assert_eq!(has_warned(&["may lack earlier records", prefix]), warns);
     }
