@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{
     history::WarmStart,
     plan::{Action, Plan},
-    session::{BATCH_OFFSETS, Offsets, Session},
+    session::{Offsets, Session, commit},
 };
 use crate::{
     cluster::{self, Admin, Cluster, GroupDescription, Isolation, OffsetToCommit, codes::UNSUPPORTED_VERSION},
@@ -100,19 +100,6 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
         true => Ok(()),
         false => Err(Error::new(ErrorKind::Retry, message).into()),
     }
-}
-
-/// Commits any number of offsets, which brokers reject while the group has members. After a failure, some may be
-/// committed.
-pub(super) fn commit<'a>(
-    session: &mut Session<'_>,
-    group: &str,
-    offsets: impl IntoIterator<Item = &'a OffsetToCommit>,
-) -> AttemptResult {
-    for batch in Vec::from_iter(offsets.into_iter().cloned()).chunks(BATCH_OFFSETS) {
-        session.groups()?.commit(group, batch, REQUEST_TIMEOUT)?;
-    }
-    Ok(())
 }
 
 fn configure_group(session: &mut Session<'_>, configs: &[(String, String)]) -> AttemptResult {

@@ -244,3 +244,16 @@ impl<'a> Session<'a> {
         poll_to_completion(self.timer, READ_TIMEOUT, || scan.next_batch()).await
     }
 }
+
+/// Commits any number of offsets, which brokers reject while the group has members. After a failure, some may be
+/// committed.
+pub(super) fn commit<'a>(
+    session: &mut Session<'_>,
+    group: &str,
+    offsets: impl IntoIterator<Item = &'a OffsetToCommit>,
+) -> AttemptResult {
+    for batch in Vec::from_iter(offsets.into_iter().cloned()).chunks(BATCH_OFFSETS) {
+        session.groups()?.commit(group, batch, REQUEST_TIMEOUT)?;
+    }
+    Ok(())
+}

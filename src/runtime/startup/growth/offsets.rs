@@ -17,7 +17,7 @@ use crate::{
     },
     runtime::{
         REQUEST_TIMEOUT, connect::sink_offset::with_first_group, io::retry::AttemptResult, restore::identity::TopicIds,
-        startup::apply::commit,
+        startup::session::commit,
     },
     task::{Lineage, LogId, LogPosition, Succession, partition_of},
 };
