@@ -117,9 +117,10 @@ impl Evaluation {
         let popular = self
             .popular
             .iter()
+            .take(LENGTH)
             .map(|(.., item)| item)
             .filter(|item| !shown.seen.contains(item));
-        let lists = [shown.items, popular.take(LENGTH).cloned().collect(), shown.trending];
+        let lists = [shown.items, popular.cloned().collect(), shown.trending];
 
         let is_test = self.test.contains(&visit);
         for (method, list) in self.previous.insert(visit.clone(), lists).iter().flatten().enumerate() {
