@@ -29,6 +29,8 @@ mod timers {}
 mod ttl {}
 #[doc = include_str!("../docs/rolling-features.md")]
 mod rolling_features {}
+#[doc = include_str!("../docs/top-values.md")]
+mod top_values {}
 #[doc = include_str!("../docs/training.md")]
 mod training {}
 #[doc = include_str!("../docs/collections.md")]

@@ -70,6 +70,20 @@ fn the_back_test_scores_and_writes_every_list() -> Result<(), BoxError> {
     Ok(())
 }
 
+#[test]
+fn the_chapter_quotes_tested_code() {
+    let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let source = words(include_str!("recommendations_on_files.rs"))
+        + &words(include_str!("../../src/recommendations/topology.rs"));
+    let blocks = include_str!("../../../docs/recommendations.md")
+        .split("```rust\n")
+        .skip(1);
+    let is_quoted = blocks
+        .filter_map(|rest| rest.split("```").next())
+        .map(|block| source.contains(&words(block)));
+    assert_eq!(Vec::from_iter(is_quoted), [true; 3]);
+}
+
 #[cfg(feature = "http")]
 mod chapter {
     use millstream_examples::recommendations::{ALL, Counts, List, NEIGHBOURS, SEEN, Seen, TRENDING};
