@@ -16,6 +16,7 @@ const MAX_MEMORY_BYTES: usize = 1 << 20;
 pub(super) const MAX_RECORD_BYTES: usize = 64 << 20;
 /// A sender whose start is this much earlier than another's is its predecessor, even if their clocks differ.
 const MAX_CLOCK_SKEW_MS: u64 = 3_600_000;
+const WARNING_INTERVAL_MS: i64 = 60_000;
 
 #[derive(Clone, Copy, Default)]
 struct Progress {
@@ -41,6 +42,8 @@ pub(super) struct Buffer {
     senders: BTreeMap<Sender, Progress>,
     parts: BTreeMap<PartId, Vec<u8>>,
     memory_bytes: usize,
+    /// Since when the next record of a sender has blocked later ones, or the time of the last warning about that.
+    blocked_since_ms: BTreeMap<Sender, i64>,
 }
 
 fn memory_of(part: &[u8]) -> usize {
@@ -54,6 +57,7 @@ impl Buffer {
             senders: BTreeMap::new(),
             parts: BTreeMap::new(),
             memory_bytes: 0,
+            blocked_since_ms: BTreeMap::new(),
         }
     }
 
@@ -81,6 +85,9 @@ impl Buffer {
         while progress.present <= progress.last {
             let Some(part) = self.get(id.at(progress.present), is_stored)? else {
                 self.senders.insert(id.sender, progress);
+                if any.sequence > id.sequence {
+                    self.note_blocked(cx, id.sender);
+                }
                 return Ok(None);
             };
             if let Ok(Part::Head(last, _)) = Part::read(&part) {
@@ -88,6 +95,7 @@ impl Buffer {
             }
             progress.present += 1;
         }
+        self.blocked_since_ms.remove(&id.sender);
         let last = std::mem::take(&mut progress.last);
         (progress.next, progress.present) = (progress.next + 1, 0);
         self.senders.insert(id.sender, progress);
@@ -122,6 +130,19 @@ impl Buffer {
         parts
             .iter()
             .try_for_each(|(id, part)| self.put(cx, &id.to_bytes(), Some(part)))
+    }
+
+    fn note_blocked(&mut self, cx: &TaskContext, sender: Sender) {
+        let since_ms = self.blocked_since_ms.entry(sender).or_insert(cx.real_time_ms());
+        if cx.real_time_ms() - *since_ms > WARNING_INTERVAL_MS {
+            *since_ms = cx.real_time_ms();
+            tracing::warn!(
+                task = cx.task_id(),
+                store = self.store.name(),
+                "records of join_many have waited a minute for the rows of an earlier one; check the lag of the table's \
+                 tasks; if the join's topics have lost records, reset the input offsets to before the loss and restart"
+            );
+        }
     }
 
     fn progress(&mut self, sender: Sender) -> Result<&mut Progress> {
