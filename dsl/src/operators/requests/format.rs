@@ -163,7 +163,7 @@ pub(super) enum ReplyState {
     Pending {
         /// Retries that arrived before the result, oldest first.
         retries: Vec<Address>,
-        /// How many copies of the request are under way, beyond the first.
+        /// How many copies of the request are in flight, beyond the first.
         extra_copies: u64,
     },
     Replied(Reply),

@@ -1,7 +1,7 @@
 //! Tells the reply store of an exact topology about requests that are dropped after a repartition or an async call.
 //!
 //! A *hop* is the part of a request's path from such a node to the next. The store counts the copies of a request that
-//! are under way, and sends an error reply when the last is dropped. A hop reports only a change of that number.
+//! are in flight, and sends an error reply when the last is dropped. A hop reports only a change of that number.
 use std::{rc::Rc, sync::Arc};
 
 use millstream_state::Headers;

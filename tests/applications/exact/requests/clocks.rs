@@ -53,7 +53,7 @@ async fn a_topic_with_the_times_of_callers_is_refused_with_the_command() {
 }
 
 #[tokio::test]
-async fn a_slow_caller_gets_the_rule_in_force_and_a_fast_one_delays_nobody() {
+async fn a_slow_caller_gets_the_rule_in_force_and_a_fast_one_delays_no_other() {
     let env = site(1);
     env.cluster
         .create_topic("limits", 1, &[("retention.ms", "-1")])
