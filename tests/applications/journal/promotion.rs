@@ -100,3 +100,36 @@ async fn a_forced_promotion_reports_the_results_that_a_crashing_version_has_left
         assert_says(&site.rejection(site.first(), failing_on(13)).await, "v1 is retired");
     }
 }
+
+#[tokio::test]
+async fn a_rejected_deployment_names_the_procedure_that_makes_its_change() {
+    let (site, time) = (Site::new(1), ago(HOUR));
+    let counts = |size| {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            unwindowed(
+                &cards
+                    .windowed_by(TimeWindows::of(minutes(size)).grace(seconds(0)))
+                    .count_with("counts"),
+            )
+            .to("decisions");
+        })
+    };
+    site.write("payments", [("a", 1, time)]);
+    drain(site.up(site.plain("v1"), counts(1)).await).await;
+    let plan = site
+        .plain("v1")
+        .dry_run_on(site.cluster.clone(), counts(5))
+        .await
+        .unwrap();
+    assert_says(&plan.to_string(), "docs/versions.md");
+    assert_says(&site.rejection(site.plain("v1"), counts(5)).await, "docs/versions.md");
+    let (_old, new) = (
+        site.up(site.first(), counts(1)).await,
+        site.up(site.second(), counts(5)).await,
+    );
+    site.promote("v2").await;
+    site.write("payments", [("a", 1, time + 2 * MINUTE)]);
+    drain(new).await;
+    assert_eq!(site.values("decisions", "a"), [1, 2]);
+}

@@ -136,11 +136,24 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     Ok(plan)
 }
 
+/// Returns the remedy for every change that the existing state does not allow.
+fn common_remedy(rejections: &[Error]) -> Option<&'static str> {
+    let is_change = |error: &Error| matches!(error.kind(), ErrorKind::TopologyChanged | ErrorKind::PartitionsAdded);
+    rejections.iter().any(is_change).then_some(
+        "to make any change with recomputed state, run the previous version with exact() and journal(), start this one \
+         under a new application ID with follow(), and run `millstream promote` (docs/versions.md)",
+    )
+}
+
 impl Plan {
     /// Returns all reasons for a rejection as one error.
     pub(super) fn rejection(&self) -> Option<Error> {
         let (first, others) = self.rejections.split_first()?;
-        let all = others.iter().fold(first.clone(), Error::and);
+        let mut all = others.iter().fold(first.clone(), Error::and);
+        if let Some(remedy) = common_remedy(&self.rejections) {
+            let remedy = Error::new(all.kind(), remedy).advised(all.advice());
+            all = all.and(&remedy);
+        }
         Some(match all.kind() {
             ErrorKind::TopologyChanged => all.after("the deployment is rejected"),
             _ => all,

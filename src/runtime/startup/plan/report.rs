@@ -182,6 +182,10 @@ impl fmt::Display for DeploymentPlan {
                 Vec::from_iter(self.rejections.iter().map(Error::to_string)),
             ),
             (
+                "Alternative",
+                Vec::from_iter(super::common_remedy(&self.rejections).map(str::to_owned)),
+            ),
+            (
                 "No rolling restart",
                 // Stopping the running version does not help a rejected one.
                 Vec::from_iter(
