@@ -24,6 +24,7 @@ mod harness;
 mod log_identity;
 mod moved_state;
 mod producer;
+mod promotion;
 mod scenarios;
 mod secured;
 mod standbys;

@@ -9,13 +9,12 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use clap::Parser;
 use millstream::{
     Client,
     cluster::{Producer, ProducerRecord, Sent, Step, TopicHandle, Waker},
     prelude::*,
 };
-use millstream_cli::{Arguments, Exit, Failure, Terminal, run_arguments};
+use millstream_cli::{Exit, Failure, Invocation, Terminal};
 use millstream_integration_tests::{
     fold::PerKey,
     kafka::{Access, KafkaServer, Observer},
@@ -94,8 +93,8 @@ pub(crate) fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Fail
     let mut words = vec!["millstream".to_owned()];
     words.extend(access.arguments());
     words.extend(arguments.iter().map(|argument| (*argument).to_owned()));
-    let (arguments, mut out) = (Arguments::try_parse_from(words).unwrap(), Vec::new());
-    let outcome = run_arguments(&arguments, &mut Terminal::unattended(&mut out, arguments.json));
+    let (invocation, mut out) = (Invocation::try_parse_from(words).unwrap(), Vec::new());
+    let outcome = invocation.run(&mut Terminal::unattended(&mut out, invocation.json()));
     (outcome, String::from_utf8(out).unwrap())
 }
 

@@ -10,6 +10,7 @@ mod large_state;
 mod more_partitions;
 mod ordered_topologies;
 mod page;
+mod promotions;
 mod providers;
 mod requests;
 mod rules;
