@@ -53,7 +53,7 @@ pub(crate) fn compare(harness: &mut Harness, parts: &[Part], options: &Options) 
     Ok(())
 }
 
-fn write_backlog(harness: &mut Harness, records: u64) -> Result<String, BoxError> {
+pub(crate) fn write_backlog(harness: &mut Harness, records: u64) -> Result<String, BoxError> {
     let topic = harness.create_topic("CreateTime")?;
     let properties = [
         ("compression.type", "lz4"),
@@ -94,7 +94,7 @@ fn measure(
     Ok((cpu_s * 1e6 / records as f64, digest))
 }
 
-fn median_and_range(values: impl Iterator<Item = f64> + Clone) -> String {
+pub(crate) fn median_and_range(values: impl Iterator<Item = f64> + Clone) -> String {
     let low = values.clone().fold(f64::INFINITY, f64::min);
     let high = values.clone().fold(0.0, f64::max);
     format!("{:.2} ({low:.2} to {high:.2})", median(values))

@@ -88,22 +88,35 @@ impl Harness {
         commits: Commits,
         input: &str,
     ) -> Result<Run, BoxError> {
-        let (output, state, runtime) = (self.create_topic("CreateTime")?, tempfile::tempdir()?, Runtime::new()?);
+        let output = self.create_topic("CreateTime")?;
+        let topology = topologies::build(part, mode, input, &output)?;
+        self.launch(topology, output, |config| {
+            config.commit_when_idle(commits == Commits::WhenIdle)
+        })
+    }
+
+    /// Like `start_paused`, for any topology and settings.
+    pub(crate) fn launch(
+        &mut self,
+        topology: Topology,
+        output: String,
+        configure: impl FnOnce(StreamsConfig) -> StreamsConfig,
+    ) -> Result<Run, BoxError> {
+        let (state, runtime) = (tempfile::tempdir()?, Runtime::new()?);
         let (id, bootstrap) = (self.unique_name("app"), self.broker.bootstrap());
-        let config = StreamsConfig::new(&id)
+        let config = configure(StreamsConfig::new(&id))
             .bootstrap_servers(&bootstrap)
             .state_dir(state.path())
             .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
             .read_committed(true)
-            .commit_when_idle(commits == Commits::WhenIdle)
             .stream_threads(1)
             .read_env("COMPARE_")?;
-        let topology = topologies::build(part, mode, input, &output)?;
         let app = runtime.block_on(KafkaStreams::with_config(config).start(topology))?;
         let handle = app.handle();
         handle.pause()?;
         let run = Run {
             app,
+            id,
             output,
             runtime,
             _state: state,
@@ -119,6 +132,7 @@ impl Harness {
 /// An application in this process.
 pub(crate) struct Run {
     pub(crate) app: KafkaStreams,
+    pub(crate) id: String,
     pub(crate) output: String,
     runtime: Runtime,
     _state: TempDir,

@@ -4,6 +4,7 @@ mod cpu;
 mod harness;
 mod latency;
 mod topologies;
+mod versions;
 
 use clap::{Parser, value_parser};
 use millstream_bench::BoxError;
@@ -17,6 +18,9 @@ struct Options {
     /// What to measure, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "filter,aggregate,windows,latency")]
     parts: Vec<Part>,
+    /// Measure a journal, a follower and a promotion instead.
+    #[arg(long)]
+    versions: bool,
     /// How many of the 12 input partitions get no records.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(i32).range(0..i64::from(PARTITIONS)))]
     quiet_partitions: i32,
@@ -48,10 +52,20 @@ fn main() -> Result<(), BoxError> {
     let mut harness = Harness::start(options.quiet_partitions)?;
     let backlogs = Vec::from_iter(options.parts.iter().copied().filter(|part| *part != Part::Latency));
     if !backlogs.is_empty() {
-        cpu::compare(&mut harness, &backlogs, &options)?;
+        let compare = if options.versions {
+            versions::backlogs
+        } else {
+            cpu::compare
+        };
+        compare(&mut harness, &backlogs, &options)?;
     }
     if options.parts.contains(&Part::Latency) {
-        latency::compare(&mut harness, &options)?;
+        let compare = if options.versions {
+            versions::requests
+        } else {
+            latency::compare
+        };
+        compare(&mut harness, &options)?;
     }
     println!("All outputs were equal.");
     if cfg!(debug_assertions) {
