@@ -17,6 +17,8 @@
 //! With `--authorize`, callers also await verdicts on the topic `authorizations`, or with `--http 8080` at
 //! `/requests/authorizations/CARD`. The thresholds come from the topic `authorization-rules`, and a new version takes effect
 //! after two seconds.
+//!
+//! `--versions` instead shows how a service gains a feature with its past, and is rolled back.
 mod authorization;
 #[cfg(feature = "rocksdb")]
 mod chaos;
@@ -28,6 +30,7 @@ mod program;
 pub mod rules;
 pub mod scoring;
 mod topology;
+mod versions;
 
 pub use generator::{Event, Generator};
 pub use model::{Chargeback, Customer, Decision, Evidence, Payment, Verdict};

@@ -47,6 +47,10 @@ pub struct Arguments {
     /// Also answer authorization requests (on without --bootstrap). All instances must agree on this.
     #[arg(long)]
     pub authorize: bool,
+    /// Instead, build a new version beside a live one on the in-process cluster, switch to it, and switch back.
+    #[arg(long, conflicts_with_all = ["bootstrap", "at_least_once", "state_dir", "payments", "cards", "seed"])]
+    #[cfg_attr(feature = "http", arg(conflicts_with = "http"))]
+    pub versions: bool,
     /// Start two more instances, and kill one of them every ten seconds. Needs --bootstrap, and state on disk.
     #[cfg(feature = "rocksdb")]
     #[arg(long, requires = "bootstrap")]
@@ -74,6 +78,9 @@ pub struct Quality {
 /// Fails if the application stops with an error.
 pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let common = common(arguments);
+    if arguments.versions {
+        return super::versions::show(&common).await.map(|_| Quality::default());
+    }
     let cluster = connect(&common)?;
     cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], PARTITIONS)?;
     let state = StateDir::of(&common)?;
@@ -310,7 +317,7 @@ impl fmt::Display for Quality {
 }
 
 #[expect(clippy::print_stdout, reason = "it is the program's output")]
-fn print_line(line: &str) {
+pub(super) fn print_line(line: &str) {
     println!("{line}");
 }
 
