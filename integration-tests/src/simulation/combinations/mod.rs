@@ -271,11 +271,6 @@ impl Combination {
         self.plan.nodes.iter().any(|node| node.name == Some(name))
     }
 
-    /// Returns whether the topology has the operator with this name in the report.
-    pub fn has_operator(&self, name: &str) -> bool {
-        self.plan.nodes.iter().any(|node| node.name == Some(name))
-    }
-
     /// Returns the pairs of consecutive operators in the topology.
     pub fn pairs(&self) -> Pairs {
         Pairs::of(&self.plan)
