@@ -21,6 +21,12 @@ fn top_values_equal_the_model() {
     assert_eq!(failures("top_values with expiry", Mode::Ordered, 8), [""; 0]);
 }
 
+#[test]
+fn join_many_and_own_updates_equal_the_model() {
+    assert_eq!(failures("join_many", Mode::Ordered, 6), [""; 0]);
+    assert_eq!(failures("join before update", Mode::Ordered, 3), [""; 0]);
+}
+
 mod extended {
     use super::*;
 
