@@ -72,7 +72,7 @@ impl Promotion {
     /// Requests the promotion, and blocks until it has ended. The instances carry it out, even if this process dies.
     ///
     /// # Errors
-    /// `TopologyChanged` gives the cause of a refusal; the roles are then unchanged. After `Timeout`, the promotion continues.
+    /// `TopologyChanged` gives the cause of a rejection; the roles are then unchanged. After `Timeout`, the promotion continues.
     pub fn run(&self, cluster: &dyn Cluster) -> Result<Promoted> {
         let outcome = block_on(async |timer| self.0.run(timer, cluster).await)?;
         Ok(outcome.map_or_else(Promoted::default, |outcome| Promoted {

@@ -66,7 +66,7 @@ impl SharedRole {
     }
 
     /// Asks for the role to be read again, and returns a ticket for [`is_confirmed`](Self::is_confirmed). A stream thread does
-    /// so for each assignment: a forced promotion assumes that nobody who joins the old group later opens a task.
+    /// so for each assignment: a forced promotion assumes that no member that joins the old group later opens a task.
     pub(in crate::runtime) fn request(&self, thread: usize, waker: Arc<dyn Waker>) -> u64 {
         let mut state = self.lock();
         state.threads.insert(thread, waker);

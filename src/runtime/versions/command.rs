@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{
     log::Log,
-    service::{InDoubt, Outcome, Phase, Service, Switch, refusal},
+    service::{InDoubt, Outcome, Phase, Service, Switch, rejection},
 };
 use crate::{
     cluster::Cluster,
@@ -76,11 +76,11 @@ impl Request {
         }
         match log.outcomes.range(request..).next().map(|(_, outcome)| outcome) {
             Some(outcome) if outcome.to != self.to => {
-                Err(refusal(format!("the promotion of {} came first", outcome.to)))
+                Err(rejection(format!("the promotion of {} came first", outcome.to)))
             }
             Some(Outcome {
-                refusal: Some(cause), ..
-            }) => Err(refusal(format!("{} was not promoted: {cause}", self.to))),
+                rejection: Some(cause), ..
+            }) => Err(rejection(format!("{} was not promoted: {cause}", self.to))),
             Some(outcome) => Ok(Some(outcome.clone())),
             None => Err(Error::new(
                 ErrorKind::Timeout,
@@ -93,10 +93,10 @@ impl Request {
     fn check_members(&self, log: &Log<'_>) -> AttemptResult {
         let live = &log.service.live;
         if !log.has_members(&self.to)? {
-            return Err(refusal(format!("{} has no running instance; start it", self.to)).into());
+            return Err(rejection(format!("{} has no running instance; start it", self.to)).into());
         }
         if self.force.is_none() && !log.has_members(live)? {
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "the live version {live} has no running instance; start it, or force the promotion"
             ))
             .into());
@@ -118,17 +118,17 @@ impl Request {
                 return Ok(Some(other.request));
             }
             Some(other) if self.force.is_none() => {
-                return Err(refusal(format!("the promotion of {} is in progress", other.to)));
+                return Err(rejection(format!("the promotion of {} is in progress", other.to)));
             }
             Some(other) if other.can_cancel() => {}
-            // That candidate has passed the point of no return, so it can neither follow nor go on.
+            // That candidate has passed the point of no return, so it can neither follow nor continue.
             Some(other) => {
                 copies_replies = other.phase < Phase::Publish;
                 service.retire(&other.to, format!("the forced promotion of {to} has replaced its own"));
             }
         }
         let Some(follows) = follows.filter(|follows| follows.version == from) else {
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "{to} does not follow the live version {from}; first promote the version that it follows"
             )));
         };

@@ -6,7 +6,7 @@ use super::{
     handover::Handover,
     log::Log,
     progress::Progress,
-    service::{Follows, Phase, Service, Switch, Version, refusal},
+    service::{Follows, Phase, Service, Switch, Version, rejection},
 };
 use crate::{
     cluster::TopicPartition,
@@ -138,7 +138,7 @@ impl Coordinator<'_> {
     async fn check(&mut self, switch: &Switch) -> AttemptResult {
         let now_ms = self.log.timer.now().wall_ms;
         if now_ms > switch.expires_ms {
-            return Err(refusal("the request has timed out before the switch began").into());
+            return Err(rejection("the request has timed out before the switch began").into());
         }
         if !switch.accepts_incomplete {
             check_coverage(self.b, self.log.service.version(&switch.to)?, now_ms)?;
@@ -198,7 +198,7 @@ impl Coordinator<'_> {
         let own = self.new.clocks().fold(0, i64::max);
         let limit = own.max(self.log.timer.now().wall_ms + MAX_AHEAD_MS);
         if let Some(clock) = self.old.clocks().find(|clock| *clock > limit && switch.force.is_none()) {
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "a wrong timestamp has moved the clock of {} to {clock}; force the promotion",
                 switch.from
             ))
@@ -230,7 +230,7 @@ fn check_coverage(b: &Blueprint, version: &Version, now_ms: i64) -> Result<()> {
                 i64::MAX => "for ever".to_owned(),
                 until => format!("until {until}"),
             };
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "the journal lacks the records of {topic} from before {lost}, on which the store {store} depends {need}; supply \
                  them as the history of a new follower, or accept incomplete state"
             )));

@@ -2,7 +2,7 @@
 //! record of a generation counts, so a writer with an outdated view, such as a zombie, changes nothing.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::service::{FORMAT, Outcome, Service, refusal, versions_topic};
+use super::service::{FORMAT, Outcome, Service, rejection, versions_topic};
 use crate::{
     cluster::{
         Admin, Cluster, Consumer, ConsumerConfig, Isolation, NoopWaker, Producer, ProducerConfig, ProducerRecord,
@@ -114,7 +114,7 @@ impl<'a> Log<'a> {
             .ok()
             .filter(|service| service.format == FORMAT);
         let service = service.ok_or_else(|| {
-            refusal(format!(
+            rejection(format!(
                 "a record of {} is corrupt, or from a newer release",
                 self.partition.topic
             ))
@@ -243,7 +243,7 @@ impl<'a> Log<'a> {
     pub(super) fn has_members(&self, group: &str) -> AttemptResult<bool> {
         let groups = self.cluster.group_admin(&format!("{}-versions", self.client))?;
         let mut groups =
-            groups.ok_or_else(|| refusal("a promotion needs a cluster that implements Cluster::group_admin"))?;
+            groups.ok_or_else(|| rejection("a promotion needs a cluster that implements Cluster::group_admin"))?;
         Ok(groups
             .members(group, REQUEST_TIMEOUT)?
             .is_some_and(|group| !group.members.is_empty()))

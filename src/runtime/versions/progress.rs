@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use super::{
     log::Log,
-    service::{Program, refusal},
+    service::{Program, rejection},
 };
 use crate::{
     cluster::{GroupClient, GroupRequest, GroupResponse, NoopWaker, OffsetToCommit, TopicPartition},
@@ -128,7 +128,7 @@ impl Progress {
         for (TopicPartition { topic, partition }, InputProgress { committed, marks, .. }) in &self.inputs {
             let has_run = marks.journaled < 0 || CommittedMetadata::decode(&committed.metadata).partition_time >= 0;
             if sources.contains(&**topic) && has_run && marks.journaled != committed.offset {
-                return Err(refusal(format!(
+                return Err(rejection(format!(
                     "the journal of {} lacks input of {topic}-{partition}: its task has last run without journal(), or has not finished its history",
                     self.id
                 )));

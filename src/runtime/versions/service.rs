@@ -139,7 +139,7 @@ pub struct Outcome {
     pub request: i64,
     pub to: String,
     /// `None` if it has succeeded.
-    pub refusal: Option<String>,
+    pub rejection: Option<String>,
     pub clock: i64,
     pub in_doubt_from: Option<i64>,
 }
@@ -153,7 +153,7 @@ impl Switch {
 
 impl Service {
     /// Ends the promotion in progress.
-    pub(super) fn end_switch(&mut self, refusal: Option<String>) {
+    pub(super) fn end_switch(&mut self, rejection: Option<String>) {
         if let Some(Switch {
             request,
             to,
@@ -165,7 +165,7 @@ impl Service {
             self.outcome = Some(Outcome {
                 request,
                 to,
-                refusal,
+                rejection,
                 clock,
                 in_doubt_from,
             });
@@ -187,7 +187,7 @@ impl Service {
             .switch
             .as_ref()
             .is_some_and(|switch| switch.from == id || switch.to == id);
-        Err(refusal(match follower {
+        Err(rejection(match follower {
             _ if !self.versions.contains_key(id) => format!("{id} is not a version of a service"),
             _ if self.live == id => format!("{id} is live; first promote another version"),
             _ if is_switching => format!("{id} takes part in a promotion; wait for its end"),
@@ -237,6 +237,6 @@ impl Service {
     }
 }
 
-pub(in crate::runtime) fn refusal(message: impl Into<String>) -> Error {
+pub(in crate::runtime) fn rejection(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::TopologyChanged, message).advised("see docs/versions.md")
 }

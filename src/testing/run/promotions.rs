@@ -68,7 +68,7 @@ impl Simulation<'_> {
                     live.for_each(|instance| instance.kill(restart_us));
                 }
             }
-            // Under faults, any refusal is right.
+            // Under faults, any rejection is right.
             self.command(promotion, &mut observer, share_us).map(drop)?;
         }
         self.promote_without_faults(&versions, &mut observer, share_us)?;

@@ -20,7 +20,7 @@ use crate::{
         shared::role::require_no_role,
         versions::{
             log::Log,
-            service::{Program, Service, Version, refusal},
+            service::{Program, Service, Version, rejection},
         },
     },
     task::CommittedMetadata,
@@ -79,14 +79,14 @@ pub(super) async fn inspect(
     } else if let Some(leader) = &config.follow {
         service = Log::find(session.timer, session.cluster, id, leader).await?.service;
         if has_run {
-            return Err(refusal(format!(
+            return Err(rejection(format!(
                 "{id} has processed input, so it cannot begin to follow; use a new application ID"
             ))
             .into());
         }
         inherit(session, topology, (&service, leader), &mut version).await?;
     } else if service.generation > 0 {
-        return Err(refusal(format!(
+        return Err(rejection(format!(
             "{id} has begun to register as a follower; start it with follow(\"{}\")",
             service.live
         ))
@@ -126,7 +126,7 @@ fn check_follower(service: &Service, version: &Version, connectors: &ConnectorSe
     });
     let obstacle = version.program.obstacle.clone().or(unknown);
     obstacle.map_or(Ok(()), |obstacle| {
-        Err(refusal(format!("the application cannot follow: {obstacle}")))
+        Err(rejection(format!("the application cannot follow: {obstacle}")))
     })
 }
 

@@ -7,7 +7,7 @@ use crate::{
     runtime::{
         io::retry::{AttemptResult, pending},
         startup::session::{Session, count_in},
-        versions::service::{Follows, Origin, Service, Version, refusal},
+        versions::service::{Follows, Origin, Service, Version, rejection},
     },
     task::order::version::journal_topic,
 };
@@ -73,7 +73,7 @@ pub(super) async fn inherit(
     version: &mut Version,
 ) -> AttemptResult {
     let Some(live) = service.versions.get(leader).filter(|_| service.live == *leader) else {
-        return Err(refusal(match service.generation {
+        return Err(rejection(match service.generation {
             0 => format!("{leader} cannot be followed, because it has no journal; deploy it with journal() first"),
             _ => format!(
                 "a new version must follow the live one, which is {}, not {leader}",
@@ -114,7 +114,7 @@ async fn inherited_origin(
         let message = format!(
             "{topic} has gained partitions, so a key has records in several; read it with Consumed::repartition()"
         );
-        return Err(refusal(message).into());
+        return Err(rejection(message).into());
     }
     // What the live version processed before its journal began comes from the source, which has no history.
     let known = manifest.whole_since.get(topic).copied();
@@ -130,7 +130,7 @@ async fn inherited_origin(
     if let Some((lost, cut_over)) = lost.zip(cut_over).filter(|(lost, cut_over)| lost > cut_over) {
         let message =
             format!("the journal of {topic} begins at {lost}, after the cut-over {cut_over}; export a newer history");
-        return Err(refusal(message).into());
+        return Err(rejection(message).into());
     }
     Ok(Origin {
         is_inherited: true,
