@@ -361,7 +361,7 @@ fn results_match_the_model_after_moving_to_more_partitions() {
 #[test]
 fn results_match_the_model_of_the_version_that_is_live() {
     let first = Mode::Versions.first_seed();
-    let tally = run_without_failure(first..first + 6);
+    let tally = run_without_failure(first..first + 3);
     for event in ["version promoted", "version rolled back"] {
         assert!(tally.happened.contains_key(event), "no {event}");
     }

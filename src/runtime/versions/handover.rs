@@ -161,14 +161,19 @@ impl<'a> Handover<'a> {
     /// Returns the timestamps from which the new version has all results, and from which their values are right.
     fn known_since(&self, log: &Log<'_>, switch: &Switch) -> (i64, i64) {
         let cut_over = self.b.topology.history_plan().cut_over.unwrap_or(i64::MIN);
-        let origins = log
-            .service
-            .versions
-            .get(&switch.to)
+        let (version, tables) = (
+            log.service.versions.get(&switch.to),
+            &self.b.topology.history_plan().journal.tables,
+        );
+        let losses = version
             .into_iter()
-            .flat_map(|version| &version.origins);
-        let losses =
-            origins.filter_map(|(topic, origin)| Some((origin.lost_before?, self.b.topology.memory_of(topic).0)));
+            .flat_map(|version| &version.origins)
+            .filter_map(|(topic, origin)| {
+                let (memory_ms, _) = self.b.topology.memory_of(topic);
+                // Compaction keeps the last row of each key, however old.
+                let is_whole = memory_ms == 0 && tables.contains(topic.as_str());
+                origin.lost_before.filter(|_| !is_whole).map(|lost| (lost, memory_ms))
+            });
         losses.fold((cut_over, i64::MIN), |(all, right), (lost, memory_ms)| {
             (all.max(lost), right.max(lost.saturating_add(memory_ms)))
         })

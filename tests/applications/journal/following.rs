@@ -202,3 +202,27 @@ async fn corrections_reach_the_state_the_journal_and_an_output_table_until_a_rol
     assert_eq!(values("b"), [Some(5)]);
     assert_eq!(values("erased"), [Some(7), None, Some(7)]);
 }
+
+#[tokio::test]
+async fn an_old_row_of_a_table_outlives_its_earlier_updates_and_is_published() {
+    let (site, journal) = (Site::new(1), "v1-millstream-journal-labels");
+    set_topic_config(&site.cluster, "decisions", "cleanup.policy", "compact");
+    let scaled = |factor: i64| {
+        exact(|builder| {
+            builder
+                .table::<String, i64>("labels")
+                .map_values(move |n| n * factor)
+                .to_stream()
+                .to("decisions")
+        })
+    };
+    site.write("labels", [("a", 1, ago(90 * DAY))]);
+    let live = site.up(site.first(), scaled(1)).await;
+    site.expire(journal);
+    site.write("labels", [("a", 2, ago(80 * DAY))]);
+    live.until_caught_up(TIMEOUT).await.unwrap();
+    site.expire("labels");
+    let _next = site.up(site.second(), scaled(10)).await;
+    site.promote("v2").await;
+    assert_eq!(site.values("decisions", "a"), [1, 2, 20]);
+}
