@@ -196,3 +196,18 @@ fn an_option_that_is_missing_or_cannot_apply_is_rejected() {
         join(&join(steps, counts, OwnUpdates::Included), counts, OwnUpdates::Excluded)
     });
 }
+
+#[test]
+fn branches_that_merge_before_the_fork_keep_their_order() {
+    let builder = StreamsBuilder::exact();
+    let steps = builder.stream::<i64, i64>("in");
+    let merged = steps.map_values(|_| 10_i64).merge(&steps.map_values(|_| 20_i64));
+    let (counts, before) = (
+        merged.group_by_key().count(),
+        Joined::new().own_updates(OwnUpdates::Excluded),
+    );
+    merged
+        .left_join_with(&counts, |_, n, count| *n + count.copied().unwrap_or(0), before)
+        .to("out");
+    assert_eq!(in_driver(&builder.build().unwrap(), &STEPS), [10, 21, 10, 21, 12, 23]);
+}

@@ -60,8 +60,11 @@ impl Paths {
         let is_in = |paths: &BTreeSet<usize>, branch: &T| node(branch).is_some_and(|n| paths.contains(&n));
         let mut was_in_order = true;
         for index in 0..branches.len() {
+            // Two branches that are each on both paths fork further on, so their own order does not matter.
+            let is_on_both = is_in(second, &branches[index]);
+            let must_follow = |branch: &T| is_in(second, branch) && !(is_on_both && is_in(first, branch));
             if is_in(first, &branches[index])
-                && let Some(overtaken) = branches[..index].iter().position(|branch| is_in(second, branch))
+                && let Some(overtaken) = branches[..index].iter().position(must_follow)
             {
                 branches[overtaken..=index].rotate_right(1);
                 was_in_order = false;
