@@ -2,6 +2,7 @@
 mod builder;
 mod codec;
 mod globals;
+mod journal;
 mod memory;
 mod outbox;
 mod overtaking;
@@ -20,6 +21,7 @@ mod threads;
 mod worker;
 
 pub use builder::Replay;
+pub use journal::JournalInput;
 pub use memory::{MemoryInput, MemoryOutput};
 pub use progress::Report;
 pub use rows::{Input, InputError, Output, Row, RowOrder};

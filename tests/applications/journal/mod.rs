@@ -2,6 +2,7 @@
 mod following;
 mod promotion;
 mod refusals;
+mod tools;
 
 use millstream::{
     cluster::{Isolation, TopicPartition},

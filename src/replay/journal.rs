@@ -1,0 +1,189 @@
+//! Reads the journal of a version as the input of a replay.
+use std::{collections::VecDeque, time::Duration};
+
+use super::{Input, InputError, Row, RowOrder, plan::invalid};
+use crate::{
+    cluster::{Cluster, Isolation, StartOffset},
+    dsl::{engine::RawRecord, operators::request_headers::DEADLINE, prelude::Headers},
+    error::{Error, ErrorKind, Result},
+    runtime::io::scan::{BlockingScan, Ranges},
+    task::order::version::{Entry, EntryKind, journal_topic},
+};
+
+const CLIENT_ID: &str = "millstream-replay";
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The records of a source topic that an application has kept in its [`journal`](crate::StreamsConfig::journal).
+///
+/// Rows keep their bytes, timestamp, partition and order, so give the replay the partition counts of the live topics.
+/// Requests lose their deadline, because the application has admitted them.
+///
+/// ```no_run
+/// use millstream::{prelude::*, replay::{JournalInput, MemoryOutput, Replay}};
+///
+/// let builder = StreamsBuilder::exact();
+/// builder.stream::<String, i64>("payments").group_by_key().count().to_stream().to("counts");
+///
+/// let cluster = StreamsConfig::new("back-test").bootstrap_servers("localhost:9092").cluster()?;
+/// let report = Replay::new(&builder.build()?)
+///     .partitions(12)
+///     .input("payments", JournalInput::open(&cluster, "fraud-1", "payments")?)
+///     .output("counts", MemoryOutput::<String, i64>::new())
+///     .run()?;
+/// assert_eq!(report.written, report.read);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct JournalInput {
+    topic: String,
+    scan: BlockingScan,
+    all: Ranges,
+    unread: Ranges,
+    fetched: VecDeque<Fetched>,
+    /// The partition and the journal offset of the last row.
+    last: (i32, i64),
+}
+
+/// A row that can move between threads, which `Headers` cannot.
+struct Fetched {
+    place: (i32, i64),
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    timestamp: i64,
+    headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+impl JournalInput {
+    /// Opens the journal that an application keeps of the source `topic`. The input ends with what is committed now.
+    ///
+    /// # Errors
+    /// `Configuration` if there is no such journal; otherwise the cluster's error.
+    pub fn open(cluster: &dyn Cluster, application_id: &str, topic: &str) -> Result<Self> {
+        let (topic, mut admin) = (journal_topic(application_id, topic), cluster.admin(CLIENT_ID)?);
+        let partitions = admin.partitions(std::slice::from_ref(&topic), TIMEOUT)?;
+        if partitions.is_empty() {
+            let advice = "check the application ID and the source topic, and run the application with journal()";
+            return Err(invalid(format!("there is no journal {topic}"), advice));
+        }
+        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
+        let mut input = Self {
+            topic,
+            scan: BlockingScan::new(CLIENT_ID, Isolation::ReadCommitted, |config, waker| {
+                cluster.consumer(config, waker)
+            })?,
+            all: partitions
+                .into_iter()
+                .zip(bounds.into_iter().map(|(first, end)| first..end))
+                .collect(),
+            unread: Vec::new(),
+            fetched: VecDeque::new(),
+            last: (0, 0),
+        };
+        input.restart()?;
+        Ok(input)
+    }
+
+    fn restart(&mut self) -> Result<()> {
+        for (partition, _) in std::mem::replace(&mut self.unread, self.all.clone()) {
+            self.scan.consumer.unassign(&partition);
+        }
+        for (partition, range) in &self.unread {
+            self.scan.consumer.assign(partition, StartOffset::At(range.start))?;
+        }
+        self.fetched.clear();
+        Ok(())
+    }
+
+    /// Fetches at least one row, unless the input has ended.
+    fn fetch(&mut self) -> Result<()> {
+        let (topic, fetched) = (self.topic.as_str(), &mut self.fetched);
+        let is_complete = self.scan.read(&mut self.unread, TIMEOUT, |partition, batch| {
+            for stored in batch.records() {
+                fetched.extend(Fetched::read(topic, partition.partition, stored)?);
+            }
+            Ok::<_, Error>(fetched.is_empty())
+        })?;
+        // A partition that stayed assigned after its end would fill the consumer's buffer with newer records.
+        for (partition, _) in self.unread.extract_if(.., |(_, range)| range.start >= range.end) {
+            self.scan.consumer.unassign(&partition);
+        }
+        if !is_complete && fetched.is_empty() {
+            let message = format!("the brokers have not delivered the rest of {topic}");
+            return Err(Error::new(ErrorKind::Timeout, message));
+        }
+        Ok(())
+    }
+}
+
+impl Fetched {
+    /// Returns `None` for an entry that the topology has not processed.
+    fn read(topic: &str, partition: i32, stored: RawRecord<'_>) -> Result<Option<Self>> {
+        let Some(Entry { kind, record }) = Entry::read(stored) else {
+            return Err(Error::new(
+                ErrorKind::Processing,
+                "a journal record is corrupt, or from a newer release",
+            )
+            .at(topic, partition)
+            .offset(stored.offset)
+            .advised("upgrade Millstream, and let no other producer write to a journal"));
+        };
+        if kind == EntryKind::Gap {
+            let end = record.offset;
+            tracing::warn!(
+                topic,
+                partition,
+                "the replay lacks records below source offset {end}, which were processed without a journal"
+            );
+        }
+        if !matches!(kind, EntryKind::Record | EntryKind::History) {
+            return Ok(None);
+        }
+        let (original, mut headers) = (Headers::new(), Vec::new());
+        record.headers.read_into(&original);
+        original.remove(DEADLINE);
+        original.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+        Ok(Some(Self {
+            place: (partition, stored.offset),
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+            timestamp: record.timestamp,
+            headers,
+        }))
+    }
+}
+
+impl Input for JournalInput {
+    type Key = Vec<u8>;
+    type Value = Vec<u8>;
+
+    fn next_row(&mut self) -> std::result::Result<Option<Row<Vec<u8>, Vec<u8>>>, InputError> {
+        if self.fetched.is_empty() {
+            self.fetch().map_err(InputError::Fatal)?;
+        }
+        let Some(next) = self.fetched.pop_front() else {
+            return Ok(None);
+        };
+        let mut row = Row::new(next.key, next.value, next.timestamp);
+        (row.partition, self.last) = (Some(next.place.0), next.place);
+        for (name, value) in &next.headers {
+            row.headers.add(name, value.as_deref());
+        }
+        Ok(Some(row))
+    }
+
+    fn position(&self) -> String {
+        format!("{}-{}, offset {}", self.topic, self.last.0, self.last.1)
+    }
+
+    fn progress(&self) -> Option<f64> {
+        let length = |ranges: &Ranges| ranges.iter().map(|(_, range)| range.end - range.start).sum::<i64>() as f64;
+        Some(1.0 - length(&self.unread) / length(&self.all).max(1.0))
+    }
+
+    fn order(&self) -> RowOrder {
+        RowOrder::Arrival
+    }
+
+    fn rewind(&mut self) -> bool {
+        self.restart().is_ok()
+    }
+}

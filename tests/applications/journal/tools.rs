@@ -1,0 +1,68 @@
+//! Replays of a journal, and what the web UI knows about a version.
+use millstream::replay::{JournalInput, MemoryInput, MemoryOutput, Replay};
+
+use super::*;
+use crate::support::drain;
+
+fn replay(site: &Site, topology: &Topology) -> millstream::Result<Vec<(String, i64)>> {
+    let decisions = MemoryOutput::<String, i64>::new();
+    Replay::new(topology)
+        .partitions(2)
+        .input("payments", JournalInput::open(&site.cluster, "v1", "payments")?)
+        .output("decisions", decisions.clone())
+        .run()?;
+    let mut rows = decisions.take();
+    rows.sort_by_key(|row| row.partition);
+    Ok(rows
+        .into_iter()
+        .map(|row| (row.key.unwrap(), row.value.unwrap()))
+        .collect())
+}
+
+#[tokio::test]
+async fn a_replay_of_the_journal_equals_the_live_output() {
+    let (site, start) = (Site::new(2), ago(DAY));
+    site.write(
+        "payments",
+        (0..1_500_i64).map(|n| (CARDS[n as usize % 8], n, start + n - n % 3 * 20)),
+    );
+    let live = site.up(site.first(), service(1)).await;
+    for id in ["1", "2", "1"] {
+        site.pay("a", id, 100).await;
+    }
+    drain(live).await;
+    site.expire("payments");
+    let decisions = site.read("decisions");
+    assert!(decisions.len() > 500);
+    assert_eq!(replay(&site, &service(1)).unwrap(), decisions);
+}
+
+#[tokio::test]
+async fn a_replay_includes_the_history_and_locates_a_failed_record() {
+    let site = Site::new(2);
+    assert_says(
+        &replay(&site, &service(1)).unwrap_err().to_string(),
+        "there is no journal",
+    );
+    site.write("payments", [("a", 7, ago(DAY))]);
+    let history = MemoryInput::new(vec![("a".to_owned(), 900_i64, ago(20 * DAY))]);
+    let warm = service_of(Consumed::topic("payments").history_before(ago(5 * DAY)), 30, 1);
+    drain(site.up(site.first().history("payments", history), warm).await).await;
+    assert_eq!(
+        replay(&site, &service(1)).unwrap(),
+        [("a".to_owned(), 900), ("a".to_owned(), 907)]
+    );
+
+    let mistyped = exact(|builder| {
+        builder
+            .stream::<String, i32>("payments")
+            .map_values(|_| 0_i64)
+            .to("decisions")
+    });
+    assert_says(
+        &replay(&site, &mistyped).unwrap_err().to_string(),
+        "v1-millstream-journal-payments-",
+    );
+    site.write("v1-millstream-journal-payments", [("a", 1, now_ms())]);
+    assert_says(&replay(&site, &service(1)).unwrap_err().to_string(), "corrupt");
+}
