@@ -9,6 +9,7 @@ use millstream::cluster::{
     Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, TopicPartition,
     TopologyDescription, codes::UNSUPPORTED_VERSION,
 };
+use millstream::versions::internal::VersionMarks;
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -27,7 +28,7 @@ pub(crate) struct Application {
     pub(crate) members: Option<GroupMembers>,
     /// Present only for streams groups.
     pub(crate) topology: Option<TopologyDescription>,
-    pub(crate) committed: BTreeMap<TopicPartition, i64>,
+    pub(crate) committed: BTreeMap<TopicPartition, OffsetToCommit>,
 }
 
 /// A partition of a topic that the application reads.
@@ -86,7 +87,7 @@ impl ClusterAdmin {
         Ok(Application {
             members: self.groups.members(name, REQUEST_TIMEOUT)?,
             topology,
-            committed: committed.map(|o| (o.partition, o.offset)).collect(),
+            committed: committed.map(|o| (o.partition.clone(), o)).collect(),
         })
     }
 
@@ -108,11 +109,19 @@ impl ClusterAdmin {
         let partitions = self.topics.partitions(&topics, REQUEST_TIMEOUT)?;
         let bounds = self.offset_bounds(&partitions)?;
         let position = |(partition, (first, end)): (TopicPartition, (i64, i64))| {
-            let committed = application.committed.get(&partition).copied();
+            let committed = application.committed.get(&partition);
+            let done = match committed.map(|o| (o.offset, VersionMarks::of_offset(&o.metadata))) {
+                None => first,
+                Some((offset, marks)) if !marks.follows() => offset.max(first),
+                // A journal has records that the source has deleted.
+                Some((offset, marks)) if marks.has_position() => offset,
+                // The follower has not reached the records of the source, so it lags even if that is empty.
+                Some(_) => first.min(end - 1),
+            };
             PartitionLag {
-                committed,
+                committed: committed.map(|o| o.offset),
                 end,
-                lag: (end - committed.unwrap_or(first).max(first)).max(0),
+                lag: (end - done).max(0),
                 partition,
             }
         };

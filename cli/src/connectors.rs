@@ -88,7 +88,7 @@ pub(crate) fn sinks(admin: &mut ClusterAdmin, application: &str, groups: &[Strin
         let reader = offsets.map(|offsets| Application {
             members: None,
             topology: None,
-            committed: offsets.into_iter().map(|o| (o.partition, o.offset)).collect(),
+            committed: offsets.into_iter().map(|o| (o.partition.clone(), o)).collect(),
         });
         let lags = reader.and_then(|reader| admin.partition_lags(&reader).ok());
         Some(SinkGroup {

@@ -9,6 +9,7 @@ use crate::{
     failure::Result,
     internal_topics::{is_changelog, is_history, is_internal},
     lag::{json_of_partitions, lag_by_topic},
+    role::{Role, with_role},
     terminal::{Terminal, row, table},
 };
 
@@ -23,7 +24,12 @@ struct Description {
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Terminal<'_>) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
     let description = fetch(&mut admin, application)?;
-    terminal.print(|| description.text(), || description.json())
+    let role = Role::read(cluster, application, &description.application)?;
+    let heading = role.as_ref().map(Role::text).unwrap_or_default();
+    terminal.print(
+        || heading + &description.text(),
+        || with_role(description.json(), role.as_ref()),
+    )
 }
 
 fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {

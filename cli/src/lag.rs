@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     admin::{ClusterAdmin, PartitionLag},
     failure::{Exit, Result},
+    role::{Role, with_role},
     terminal::{Terminal, row, table},
 };
 
@@ -16,10 +17,14 @@ const CLEAR_SCREEN: &str = "\u{1b}[2J\u{1b}[H";
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, terminal: &mut Terminal<'_>) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
     loop {
-        match fetch(&mut admin, application) {
-            Ok(lags) => {
+        match fetch(cluster, &mut admin, application) {
+            Ok((role, lags)) => {
                 let clear = if watch && terminal.is_watched { CLEAR_SCREEN } else { "" };
-                terminal.print(|| clear.to_owned() + &text(&lags), || json_of(application, &lags))?;
+                let heading = role.as_ref().map(Role::text).unwrap_or_default();
+                terminal.print(
+                    || format!("{clear}{heading}{}", text(&lags)),
+                    || with_role(json_of(application, &lags), role.as_ref()),
+                )?;
             }
             // In watch mode, keep running until the outage ends.
             Err(failure) if watch && failure.exit == Exit::Unreachable => terminal.line(&failure.message)?,
@@ -32,9 +37,12 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
     }
 }
 
-fn fetch(admin: &mut ClusterAdmin, application: &str) -> Result<Vec<PartitionLag>> {
-    let application = admin.existing_application(application)?;
-    admin.partition_lags(&application)
+fn fetch(cluster: &dyn Cluster, admin: &mut ClusterAdmin, id: &str) -> Result<(Option<Role>, Vec<PartitionLag>)> {
+    let application = admin.existing_application(id)?;
+    Ok((
+        Role::read(cluster, id, &application)?,
+        admin.partition_lags(&application)?,
+    ))
 }
 
 pub(crate) fn lag_by_topic(lags: &[PartitionLag]) -> BTreeMap<&str, i64> {

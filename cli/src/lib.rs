@@ -15,6 +15,7 @@ mod list;
 mod moment;
 mod read;
 mod reset;
+mod role;
 mod terminal;
 mod topology;
 mod versions;

@@ -5,6 +5,7 @@ use clap::Args;
 use millstream::{
     cluster::{Cluster, GroupKind, OffsetToCommit, codes::UNSTABLE_OFFSET_COMMIT},
     dsl::topology::manifest,
+    versions::internal::versions_topic,
 };
 use serde_json::{Value, json};
 
@@ -14,6 +15,7 @@ use crate::{
     failure::Result,
     moment::format_time,
     terminal::{Terminal, row, table},
+    versions,
 };
 
 #[derive(Args)]
@@ -45,10 +47,7 @@ impl List {
             let is_known = protocol == Some(GroupKind::Streams) || topics.contains(&manifest::topic(&name));
             if self.all || is_known || has_task_offsets(&mut admin, &name)? {
                 let mut entry = Entry::fetch(&mut admin, name, protocol)?;
-                entry.sources = StoredPositions::read(cluster, &entry.name, &topics)
-                    .ok()
-                    .map(|p| p.sources);
-                entry.sinks = connectors::sinks(&mut admin, &entry.name, &groups);
+                entry.add_connectors(cluster, &mut admin, &topics, &groups);
                 entries.push(entry);
             }
         }
@@ -101,6 +100,27 @@ impl Entry {
             sources: None,
             sinks: Vec::new(),
         })
+    }
+
+    /// The live version of a service runs its sources and sinks, which keep their progress under the service's name.
+    fn add_connectors(
+        &mut self,
+        cluster: &dyn Cluster,
+        admin: &mut ClusterAdmin,
+        topics: &[String],
+        groups: &[String],
+    ) {
+        let is_version = topics.contains(&versions_topic(&self.name));
+        let owner = match is_version.then(|| versions::service(cluster, &self.name)) {
+            None => self.name.clone(),
+            Some(Ok(service)) if service.live == self.name => service.name,
+            Some(service) => {
+                self.sources = service.is_ok().then(BTreeMap::new);
+                return;
+            }
+        };
+        self.sources = StoredPositions::read(cluster, &owner, topics).ok().map(|p| p.sources);
+        self.sinks = connectors::sinks(admin, &owner, groups);
     }
 
     fn row(&self) -> [String; 4] {

@@ -2,7 +2,13 @@
 //!
 //! In a repartition topic that is ordered by event time, each value has a *stamp* with its place in that order, and
 //! *marker* records report progress without carrying data. Neither is printed.
-use millstream::{dsl::engine::RawRecord, is_marker, state::TaskDatabase, unstamped};
+use millstream::{
+    dsl::engine::RawRecord,
+    is_marker,
+    state::TaskDatabase,
+    unstamped,
+    versions::internal::{Entry, Withheld, journal_topic, results_topic},
+};
 use serde_json::{Value, json};
 
 use super::decode::{as_text, guess_value};
@@ -24,6 +30,28 @@ pub(super) fn is_bookkeeping(topic: &str, record: &RawRecord<'_>) -> bool {
         return record.value.is_none() && (extends_retention || TaskDatabase::is_clock_record(record.key));
     }
     is_repartition(topic) && is_marker(record.value)
+}
+
+/// Returns the record that a journal or the results of a follower have a copy of, or `None` for a marker. The offset
+/// stays that of the copy, and a result has its output topic. Any other record is returned without a topic.
+pub(super) fn original<'a>(topic: &str, stored: RawRecord<'a>) -> Option<RawRecord<'a>> {
+    let stored = RawRecord { topic: None, ..stored };
+    if let Some(entry) = Entry::read(stored).filter(|_| topic.contains(&journal_topic("", ""))) {
+        return (!entry.is_marker()).then_some(RawRecord {
+            offset: stored.offset,
+            ..entry.record
+        });
+    }
+    let result = stored
+        .value
+        .and_then(Withheld::read)
+        .filter(|_| topic.ends_with(&results_topic("")));
+    Some(result.map_or(stored, |result| RawRecord {
+        topic: Some(result.topic),
+        value: result.value,
+        timestamp: result.timestamp,
+        ..stored
+    }))
 }
 
 pub(super) fn value(topic: &str, bytes: Option<&[u8]>, decode: Decode<'_>) -> Result<Value> {

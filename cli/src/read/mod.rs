@@ -134,6 +134,9 @@ impl Read {
         if internal::is_bookkeeping(&self.topic, record) {
             return Ok(None);
         }
+        let Some(record) = internal::original(&self.topic, *record) else {
+            return Ok(None);
+        };
         let headers = Headers::new();
         record.headers.read_into(&headers);
         let locate = |failure: Failure| failure.during(&format!("partition {partition}, offset {}", record.offset));
@@ -152,7 +155,7 @@ impl Read {
         let value = internal::value(&self.topic, record.value, &decode).map_err(locate)?;
         let mut pairs = Vec::new();
         headers.for_each(|name, value| pairs.push(json!([name, value.map(decode::guess_value)])));
-        Ok(Some(json!({
+        let mut line = json!({
             "partition": partition,
             "offset": record.offset,
             "timestamp": record.timestamp,
@@ -160,7 +163,11 @@ impl Read {
             "window": window,
             "value": value,
             "headers": pairs,
-        })))
+        });
+        if let Some(topic) = record.topic {
+            line["topic"] = topic.into();
+        }
+        Ok(Some(line))
     }
 }
 
@@ -180,8 +187,12 @@ fn text(line: &Value) -> String {
         format_unquoted(&line["key"]),
         format_unquoted(&line["value"]),
     );
+    let topic = line["topic"]
+        .as_str()
+        .map(|topic| escape(topic) + "  ")
+        .unwrap_or_default();
     format!(
-        "{}:{}  {timestamp}  {key}{window}  {value}\n",
+        "{}:{}  {timestamp}  {topic}{key}{window}  {value}\n",
         line["partition"], line["offset"]
     )
 }

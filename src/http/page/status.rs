@@ -13,6 +13,7 @@ use crate::{
     },
     metrics::{ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition, waits::explain},
     queries::rpc::authority,
+    task::order::version::{Instruction, Step},
 };
 
 pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
@@ -40,6 +41,7 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "address": queries.address.as_ref().map(|(host, port)| authority(host, *port)),
         "topology": format!("{:016x}", queries.topology.fingerprint()),
         "state": handle.state().to_string(),
+        "version": running.role.as_ref().and_then(|role| version(&role.instruction())),
         "paused": handle.is_paused(),
         "wrong": handle.liveness_failure(),
         "stall": handle.stall().map(|stall| stall.to_string()),
@@ -59,6 +61,18 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "instances": instances.collect::<Value>(),
         "history": registry.history.samples(),
     }))
+}
+
+/// Returns `None` until the role has been read.
+fn version(instruction: &Instruction) -> Option<Value> {
+    let phase = match instruction.step {
+        Step::Run => None,
+        Step::Pause(_) => Some("pause"),
+        Step::Drain { .. } => Some("drain"),
+        Step::Hold => Some("publish"),
+    };
+    let follows = instruction.follows.as_ref().map(|(id, _)| id);
+    (instruction.generation > 0).then(|| json!({ "follows": follows, "phase": phase }))
 }
 
 fn task(task: &TaskReport) -> Value {

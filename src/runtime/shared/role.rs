@@ -47,7 +47,7 @@ impl SharedRole {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::runtime) fn instruction(&self) -> Arc<Instruction> {
+    pub(crate) fn instruction(&self) -> Arc<Instruction> {
         self.lock().instruction.clone()
     }
 

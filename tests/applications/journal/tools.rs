@@ -66,3 +66,24 @@ async fn a_replay_includes_the_history_and_locates_a_failed_record() {
     site.write("v1-millstream-journal-payments", [("a", 1, now_ms())]);
     assert_says(&replay(&site, &service(1)).unwrap_err().to_string(), "corrupt");
 }
+
+#[cfg(feature = "http")]
+#[tokio::test(flavor = "multi_thread")]
+async fn the_web_ui_gets_the_role_and_the_progress() {
+    use serde_json::{Value, json};
+
+    use crate::http::{free_port, get, serve};
+
+    let site = Site::new(1);
+    site.write("payments", [("a", 7, ago(DAY))]);
+    let _live = site.up(site.first(), service(1)).await;
+    let (next, port) = (site.up(site.second(), service(1)).await, free_port());
+    serve(&next, port).await;
+    let overview: Value = serde_json::from_str(&get(port, "/page/overview", "").await.1).unwrap();
+    assert_eq!(overview["local"]["version"], json!({"follows": "v1", "phase": null}));
+    assert_eq!(overview["brokers"]["inputs"][0]["lag"], 0);
+    site.promote("v2").await;
+    site.pay("a", "1", 1).await;
+    let status: Value = serde_json::from_str(&get(port, "/status", "").await.1).unwrap();
+    assert_eq!(status["version"], json!({"follows": null, "phase": null}));
+}

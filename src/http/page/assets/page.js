@@ -1,6 +1,6 @@
 // Polls the instance and updates every part of the page.
 import { loadOverview, loadTopology } from "./page/api.js";
-import { combine } from "./page/application.js";
+import { combine, role } from "./page/application.js";
 import { showMetrics } from "./page/charts.js";
 import { byId, fill } from "./page/dom.js";
 import { drawGraph, updateGraph } from "./page/graph.js";
@@ -24,6 +24,7 @@ async function refresh() {
   const app = combine(overview);
   const points = timeline(app);
   fill("application", overview.local.application);
+  fill("role", role(app));
   fill("updated", `Updated ${new Date().toLocaleTimeString()}`);
   showHealth(app, points);
   showMetrics(app, points);

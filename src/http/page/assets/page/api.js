@@ -11,6 +11,7 @@
  * @property {string?} address
  * @property {string} topology A fingerprint.
  * @property {string} state
+ * @property {{follows: string?, phase: string?}?} [version] The role, with a journal; the phase of a promotion.
  * @property {boolean} paused
  * @property {string?} wrong Why the liveness probe fails.
  * @property {string?} stall

@@ -1,6 +1,6 @@
 // Combines the reports of the instances and the brokers into one view, and determines whether it is complete.
 /** @import { Input, Overview, Status, TaskStatus } from "./api.js" */
-import { natural, sum } from "./format.js";
+import { natural, plural, sum } from "./format.js";
 
 /**
  * @typedef {{address: string, status?: Status, error?: string, local?: boolean}} Instance
@@ -60,6 +60,16 @@ export function combine({ local, others, brokers }) {
     complete: verified && reporting.length === instances.length && tasks.every((task) => task.owner),
     ...backlog(tasks, verified),
   };
+}
+
+/** @param {Application} app Describes a version of a service. It is empty for any other application. */
+export function role({ local: { version }, brokers: { inputs } }) {
+  if (!version) return "";
+  // A follower fetches from a journal, so only the brokers know how far the sources are ahead.
+  const lag = lagOf(inputs ?? []);
+  const progress = lag === null ? "progress unknown" : lag ? `${plural(lag, "offset")} behind` : "caught up";
+  const text = version.follows ? `Follower of ${version.follows}, ${progress}` : "Live version";
+  return version.phase ? `${text}; promotion in phase ${version.phase}` : text;
 }
 
 /** Worst first. */
