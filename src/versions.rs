@@ -92,6 +92,10 @@ fn block_on<T>(code: impl AsyncFnOnce(&Timer) -> Result<T>) -> Result<T> {
 pub mod internal {
     use super::{Clock, Cluster, Promotion, Result, block_on};
     use crate::runtime::versions::command;
+    pub use crate::task::{
+        next_due_time,
+        order::{processed_below, stamp_time},
+    };
     pub use crate::{
         runtime::versions::service::{
             Follows, Origin, Outcome, Phase, Program, Service, Switch, Version, versions_topic,

@@ -8,9 +8,9 @@ use crate::{
     moment::{Begin, parse_begin, parse_time_ms},
 };
 
-const EXIT_CODES: &str = "Exit codes: 0 success; 1 a deployment would lose state; 2 invalid arguments, settings or \
-     files; 3 refused or not confirmed; 4 no such group or topic; 5 cluster unreachable; 6 \
-     missing ACL; 7 any other error";
+const EXIT_CODES: &str = "Exit codes: 0 success; 1 a deployment would lose state, or results differ; \
+     2 invalid arguments, settings or files; 3 refused or not confirmed; 4 no such group or topic; \
+     5 cluster unreachable; 6 missing ACL; 7 any other error";
 
 /// Inspect and operate Millstream applications.
 #[derive(Parser)]

@@ -11,7 +11,7 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Failure>;
 pub enum Exit {
     /// The command succeeded.
     Done = 0,
-    /// `topology diff`: a deployment would lose state, or be rejected.
+    /// `topology diff`: a deployment would lose state, or be rejected. `compare`: results differ.
     StateLost = 1,
     /// The command line, a setting or a file is wrong.
     Usage = 2,

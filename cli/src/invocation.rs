@@ -9,6 +9,7 @@ use millstream::{StreamsConfig, cluster::Cluster};
 
 use crate::{
     arguments::Arguments,
+    compare,
     connection::{self, Connection},
     failure::{Exit, Failure},
     list,
@@ -37,6 +38,8 @@ enum PrivateCommand {
     Read(read::Read),
     /// Send the rows of a JSON Lines or CSV file to a topic.
     Write(write::Write),
+    /// Compare the results of a follower with those of the live version.
+    Compare(compare::Compare),
     /// Make a follower the live version of its service.
     Promote(versions::Promote),
     /// Stop a version that is not live, and delete its data.
@@ -48,6 +51,7 @@ impl PrivateCommand {
         match self {
             Self::List(list) => list.run(cluster, terminal)?,
             Self::Read(read) => read.run(cluster, config, terminal)?,
+            Self::Compare(compare) => return compare.run(cluster, config, terminal),
             Self::Promote(promote) => promote.run(cluster, terminal)?,
             Self::Retire(retire) => retire.run(cluster, terminal)?,
             Self::Write(write) => write.run(cluster, terminal)?,

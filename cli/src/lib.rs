@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 mod admin;
 mod arguments;
+mod compare;
 mod connection;
 mod connectors;
 mod dead_letters;

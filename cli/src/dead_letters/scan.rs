@@ -33,7 +33,7 @@ impl OffsetRanges {
         Ok(Self(partitions.into_iter().zip(bounds).collect()))
     }
 
-    pub(super) fn offset_count(&self) -> u64 {
+    pub(crate) fn offset_count(&self) -> u64 {
         let lengths = self
             .0
             .iter()

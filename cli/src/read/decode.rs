@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Format {
+pub(crate) enum Format {
     #[default]
     Auto,
     Text,
@@ -26,14 +26,14 @@ pub(super) enum Format {
     Hex,
 }
 
-pub(super) struct Decoder<'a> {
+pub(crate) struct Decoder<'a> {
     topic: &'a str,
     registry: Option<Box<dyn Serde<Value>>>,
     has_warned: std::cell::Cell<bool>,
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(topic: &'a str, registry: Option<SchemaRegistry>) -> Self {
+    pub(crate) fn new(topic: &'a str, registry: Option<SchemaRegistry>) -> Self {
         Self {
             topic,
             registry: registry.map(|registry| Box::new(registry.generic()) as _),
@@ -41,13 +41,13 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    pub(super) fn key(&self, bytes: Option<&[u8]>, format: Format, headers: &Headers) -> Result<Value> {
+    pub(crate) fn key(&self, bytes: Option<&[u8]>, format: Format, headers: &Headers) -> Result<Value> {
         bytes.map_or(Ok(Value::Null), |bytes| {
             self.decode(bytes, format, &SerdeContext::key(self.topic, headers))
         })
     }
 
-    pub(super) fn value(&self, bytes: &[u8], format: Format, headers: &Headers) -> Result<Value> {
+    pub(crate) fn value(&self, bytes: &[u8], format: Format, headers: &Headers) -> Result<Value> {
         self.decode(bytes, format, &SerdeContext::value(self.topic, headers))
     }
 
@@ -117,7 +117,7 @@ pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Guesses the encoding: tries JSON, then text, then a big-endian number. Anything else is shown as hexadecimal.
-pub(super) fn guess_value(bytes: &[u8]) -> Value {
+pub(crate) fn guess_value(bytes: &[u8]) -> Value {
     if let Some(text) = as_text(bytes) {
         // Text such as `007`, `1.50` or `null` must stay as it is.
         let is_structured = text.trim_start().starts_with(['{', '[', '"']);

@@ -1,7 +1,7 @@
 //! The `read` command, which prints the committed records of a topic.
-mod decode;
+pub(crate) mod decode;
 mod internal;
-mod window;
+pub(crate) mod window;
 
 use std::{thread, time::Duration};
 
@@ -59,7 +59,7 @@ pub(crate) struct Read {
 
 impl Read {
     pub(crate) fn run(&self, cluster: &dyn Cluster, config: &StreamsConfig, terminal: &mut Terminal<'_>) -> Result {
-        let decoder = Decoder::new(&self.topic, self.registry(config)?);
+        let decoder = Decoder::new(&self.topic, registry(self.registry.as_deref(), config)?);
         let mut admin = ClusterAdmin::open(cluster)?;
         let mut ranges = self.first_ranges(&mut admin)?;
         let mut printed = 0;
@@ -84,17 +84,6 @@ impl Read {
             }
             ranges = self.wait_for_new_ranges(&mut admin, &ranges)?;
         }
-    }
-
-    fn registry(&self, config: &StreamsConfig) -> Result<Option<SchemaRegistry>> {
-        let mut settings: Vec<(&str, &str)> = config.schema_registry_properties().collect();
-        if let Some(url) = &self.registry {
-            settings.retain(|(name, _)| *name != REGISTRY_URL);
-            settings.push((REGISTRY_URL, url));
-        }
-        let has_url = settings.iter().any(|(name, _)| *name == REGISTRY_URL);
-        let registry = has_url.then(|| SchemaRegistry::from_properties(settings)).transpose();
-        registry.map_err(|error| Failure::new(Exit::Usage, error.to_string()))
     }
 
     fn first_ranges(&self, admin: &mut ClusterAdmin) -> Result<OffsetRanges> {
@@ -169,6 +158,18 @@ impl Read {
         }
         Ok(Some(line))
     }
+}
+
+/// Returns the schema registry at `url`, or else that of the settings.
+pub(crate) fn registry(url: Option<&str>, config: &StreamsConfig) -> Result<Option<SchemaRegistry>> {
+    let mut settings: Vec<(&str, &str)> = config.schema_registry_properties().collect();
+    if let Some(url) = url {
+        settings.retain(|(name, _)| *name != REGISTRY_URL);
+        settings.push((REGISTRY_URL, url));
+    }
+    let has_url = settings.iter().any(|(name, _)| *name == REGISTRY_URL);
+    let registry = has_url.then(|| SchemaRegistry::from_properties(settings)).transpose();
+    registry.map_err(|error| Failure::new(Exit::Usage, error.to_string()))
 }
 
 fn format_unquoted(value: &Value) -> String {

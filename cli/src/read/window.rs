@@ -9,7 +9,7 @@ use crate::internal_topics::is_changelog;
 const LATEST_MS: i64 = 7_258_118_400_000;
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Windows {
+pub(crate) enum Windows {
     #[default]
     Auto,
     None,
@@ -19,7 +19,7 @@ pub(super) enum Windows {
 
 impl Windows {
     /// Returns the inner key and its window. Only a session has its end in the key.
-    pub(super) fn split<'k>(self, topic: &str, key: &'k [u8], format: Format) -> Option<(&'k [u8], Value)> {
+    pub(crate) fn split<'k>(self, topic: &str, key: &'k [u8], format: Format) -> Option<(&'k [u8], Value)> {
         match self {
             Self::None => None,
             Self::Time => time_window(topic, key),

@@ -78,3 +78,27 @@ async fn list_shows_the_last_commit_of_a_source_and_the_lag_of_a_sink() {
     let text = succeed(&cluster, &["list"]);
     assert!(text.contains("last commit 20") && text.ends_with("lag 3\n"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn list_shows_the_sink_of_a_service_with_its_live_version() {
+    let (cluster, dir, mut apps) = (cluster(), tempfile::tempdir().unwrap(), Vec::new());
+    cluster.write("lines", StringSerde, I64Serde, [("a", 1)]).unwrap();
+    for app in [KafkaStreams::builder("v1"), KafkaStreams::builder("v2").follow("v1")] {
+        let builder = StreamsBuilder::exact();
+        builder.stream::<String, i64>("lines").to("counts");
+        let app = app
+            .state_dir(dir.path())
+            .journal(days(1))
+            .sink("counts", Target::default());
+        let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        apps.push(app);
+    }
+    succeed(&cluster, &["promote", "v2", "--yes"]);
+    let text = succeed(&cluster, &["--json", "list"]);
+    let owners = Vec::from_iter(text.lines().filter(|line| line.contains(r#""group":"v1-sink-counts""#)));
+    assert!(
+        owners.len() == 1 && owners[0].contains(r#""application":"v2""#),
+        "{text}"
+    );
+}

@@ -10,4 +10,5 @@ mod reset;
 #[path = "../support/mod.rs"]
 mod support;
 mod topology;
+mod versions;
 mod write;

@@ -1,0 +1,212 @@
+//! Pairs the results of one output topic, and counts their differences.
+use std::collections::{BTreeMap, BTreeSet};
+
+use millstream::state::Headers;
+use serde_json::{Value, json};
+
+use super::spool::{Group, Item, SCHEMA_HEADER};
+use crate::{
+    escape::{self, escape},
+    failure::Result,
+    moment::format_time,
+    read::{
+        decode::{Decoder, Format, guess_value},
+        window::Windows,
+    },
+    terminal::{row, table},
+};
+
+/// A value that is a map can have any number of fields. Further ones are counted together.
+const MAX_FIELDS: usize = 1_000;
+
+#[derive(Default)]
+pub(super) struct Report {
+    topic: String,
+    is_table: bool,
+    since: i64,
+    max_examples: usize,
+    pub(super) equal: u64,
+    different: u64,
+    only_live: u64,
+    only_follower: u64,
+    not_compared: u64,
+    fields: BTreeMap<String, u64>,
+    examples: Vec<Value>,
+}
+
+impl Report {
+    pub(super) fn new(topic: &str, is_table: bool, since: i64, max_examples: usize) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            is_table,
+            since,
+            max_examples,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn differs(&self) -> bool {
+        self.different + self.only_live + self.only_follower > 0
+    }
+
+    /// Equal values are paired first, because the order in which several tasks write is not defined.
+    pub(super) fn add(&mut self, [live, follower]: Group, decoder: &Decoder<'_>) -> Result {
+        let mut unpaired = BTreeMap::<_, Vec<usize>>::new();
+        for (index, item) in follower.iter().enumerate().rev() {
+            unpaired.entry((&item.value, &item.error)).or_default().push(index);
+        }
+        let mut rest = Vec::<&Item>::new();
+        for item in &live {
+            match unpaired.get_mut(&(&item.value, &item.error)).and_then(Vec::pop) {
+                Some(index) => self.add_pair(Some(item), follower.get(index), decoder)?,
+                None => rest.push(item),
+            }
+        }
+        rest.sort_by_key(|item| item.is_rejection);
+        let mut others: Vec<usize> = unpaired.into_values().flatten().collect();
+        others.sort_unstable();
+        for n in 0..rest.len().max(others.len()) {
+            self.add_pair(
+                rest.get(n).copied(),
+                others.get(n).map(|index| &follower[*index]),
+                decoder,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn add_pair(&mut self, live: Option<&Item>, follower: Option<&Item>, decoder: &Decoder<'_>) -> Result {
+        let Some(item) = follower.or(live) else { return Ok(()) };
+        let both = || live.into_iter().chain(follower);
+        let is_outside = match self.is_table {
+            true => both().any(|row| row.is_tail) || both().all(|row| row.timestamp < self.since),
+            false => both().all(|result| result.is_tail) || item.timestamp < self.since,
+        };
+        if is_outside || (follower.is_none() && item.is_rejection) {
+            self.not_compared += 1;
+            return Ok(());
+        }
+        let [live, follower] = [live, follower].map(|side| side.filter(|row| !self.is_table || row.value.is_some()));
+        match (live, follower) {
+            (None, None) => return Ok(()),
+            (Some(_), None) => self.only_live += 1,
+            (None, Some(_)) => self.only_follower += 1,
+            (Some(live), Some(follower)) => {
+                let fields = differing_fields(live, follower, decoder)?;
+                if fields.is_empty() {
+                    self.equal += 1;
+                    return Ok(());
+                }
+                self.different += 1;
+                for field in fields {
+                    let has_room = self.fields.len() < MAX_FIELDS || self.fields.contains_key(&field);
+                    *self
+                        .fields
+                        .entry(if has_room { field } else { "others".to_owned() })
+                        .or_default() += 1;
+                }
+            }
+        }
+        if self.examples.len() < self.max_examples {
+            let mut example = self.identify(item, decoder)?;
+            for (name, side) in [("live", live), ("follower", follower)] {
+                if let Some(side) = side {
+                    example[name] = decode(side, decoder)?;
+                }
+            }
+            self.examples.push(example);
+        }
+        Ok(())
+    }
+
+    fn identify(&self, item: &Item, decoder: &Decoder<'_>) -> Result<Value> {
+        let (key, headers) = (item.key.as_deref(), Headers::new());
+        let mut example = json!({"timestamp": item.timestamp});
+        match key.and_then(|key| Windows::Auto.split(&self.topic, key, Format::Auto)) {
+            _ if item.is_reply => example["correlation_id"] = key.map_or(Value::Null, guess_value),
+            Some((key, window)) => {
+                example["key"] = decoder.key(Some(key), Format::Auto, &headers)?;
+                example["window"] = window;
+            }
+            None => example["key"] = decoder.key(key, Format::Auto, &headers)?,
+        }
+        Ok(example)
+    }
+
+    pub(super) fn text(&self) -> String {
+        let what = if self.is_table { "last values" } else { "results" };
+        let since = if self.since > 0 {
+            format_time(self.since)
+        } else {
+            "the beginning".to_owned()
+        };
+        let mut text = format!("\n{}: {what} since {since}\n", escape(&self.topic));
+        let counts = [
+            self.equal,
+            self.different,
+            self.only_live,
+            self.only_follower,
+            self.not_compared,
+        ];
+        let names = row(["EQUAL", "DIFFERENT", "ONLY LIVE", "ONLY FOLLOWER", "NOT COMPARED"]);
+        text += &table(&[names, counts.map(|count| count.to_string())]);
+        for (field, count) in &self.fields {
+            text += &format!("  {} differs in {count}\n", escape(field));
+        }
+        for example in &self.examples {
+            text += &format!("  example: {}\n", escape::json(example));
+        }
+        text
+    }
+
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "topic": self.topic,
+            "table": self.is_table,
+            "since": self.since,
+            "equal": self.equal,
+            "different": self.different,
+            "only_live": self.only_live,
+            "only_follower": self.only_follower,
+            "not_compared": self.not_compared,
+            "fields": self.fields,
+            "examples": self.examples,
+        })
+    }
+}
+
+fn decode(item: &Item, decoder: &Decoder<'_>) -> Result<Value> {
+    let headers = Headers::new();
+    if item.schema.is_some() {
+        headers.add(SCHEMA_HEADER, item.schema.as_deref());
+    }
+    match (&item.error, &item.value) {
+        (Some(error), _) => Ok(format!("error: {}", String::from_utf8_lossy(error)).into()),
+        (None, Some(value)) => decoder.value(value, Format::Auto, &headers),
+        (None, None) => Ok(Value::Null),
+    }
+}
+
+/// The encoding is a guess, so different bytes count as equal only if they are objects with equal fields.
+fn differing_fields(live: &Item, follower: &Item, decoder: &Decoder<'_>) -> Result<Vec<String>> {
+    if live.value == follower.value && live.error == follower.error {
+        return Ok(Vec::new());
+    }
+    let (live, follower) = (decode(live, decoder)?, decode(follower, decoder)?);
+    Ok(match live.is_object() {
+        true => differing_paths("value", Some(&live), Some(&follower)),
+        false => vec!["value".to_owned()],
+    })
+}
+
+fn differing_paths(path: &str, live: Option<&Value>, follower: Option<&Value>) -> Vec<String> {
+    match (live, follower) {
+        _ if live == follower => Vec::new(),
+        (Some(Value::Object(live)), Some(Value::Object(follower))) => {
+            let names: BTreeSet<&String> = live.keys().chain(follower.keys()).collect();
+            let within = |name: &String| differing_paths(&format!("{path}.{name}"), live.get(name), follower.get(name));
+            names.into_iter().flat_map(within).collect()
+        }
+        _ => vec![path.to_owned()],
+    }
+}

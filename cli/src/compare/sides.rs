@@ -1,0 +1,202 @@
+//! Reads the results of both versions into one spool for each output topic.
+use std::collections::BTreeMap;
+
+use millstream::{
+    cluster::{Cluster, TopicPartition},
+    dsl::engine::RawRecord,
+    versions::internal::{Service, Withheld, results_topic, rows_topic},
+};
+
+use super::{
+    Compare, range, refused,
+    spool::{FOLLOWER, Item, LIVE, Spool},
+};
+use crate::{
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    dead_letters::scan::OffsetRanges,
+    failure::Result,
+    terminal::Terminal,
+};
+
+pub(super) struct Output {
+    pub(super) spool: Spool,
+    pub(super) is_table: bool,
+    /// The first timestamp to compare.
+    pub(super) since: i64,
+}
+
+impl Output {
+    fn new(is_table: bool, since: i64) -> Result<Self> {
+        Ok(Self {
+            spool: Spool::new()?,
+            is_table,
+            since,
+        })
+    }
+}
+
+pub(super) struct Sides<'a> {
+    reader: Reader<'a>,
+    args: &'a Compare,
+    /// The lowest `since` of an output that is not a table.
+    since: i64,
+    pub(super) outputs: BTreeMap<String, Output>,
+}
+
+impl<'a> Sides<'a> {
+    pub(super) fn open(cluster: &'a dyn Cluster, args: &'a Compare, service: &Service) -> Result<Self> {
+        let (mut admin, mut rows_since) = (ClusterAdmin::open(cluster)?, args.since.unwrap_or(0));
+        for id in [&args.live, &args.follower] {
+            rows_since = rows_since.max(range::computed_since(cluster, &mut admin, service, id)?);
+        }
+        // A promotion publishes tables, so their rows are those of the live version whatever their age.
+        let since = rows_since.max(range::live_since(service));
+        let (live, follower) = (&service.versions[&args.live], &service.versions[&args.follower]);
+        let mut topics = args.topic.clone();
+        for topic in &topics {
+            OffsetRanges::fetch(&mut admin, topic)?;
+        }
+        if topics.is_empty() {
+            topics.extend(live.program.tables.iter().chain(&follower.program.tables).cloned());
+        }
+        let mut outputs = BTreeMap::new();
+        for topic in topics {
+            let is_table = follower
+                .follows
+                .as_ref()
+                .is_some_and(|follows| follows.tables.contains(&topic));
+            outputs.insert(topic, Output::new(is_table, if is_table { rows_since } else { since })?);
+        }
+        let reader = Reader {
+            cluster,
+            admin,
+            read_to: BTreeMap::new(),
+        };
+        Ok(Self {
+            reader,
+            args,
+            since,
+            outputs,
+        })
+    }
+
+    /// Reads what both versions have written since the last call.
+    pub(super) fn read(&mut self, terminal: &Terminal<'_>, is_tail: bool) -> Result {
+        let withheld_since = self.read_withheld(terminal, is_tail)?;
+        for (topic, output) in &mut self.outputs {
+            let (is_table, spool) = (output.is_table, &mut output.spool);
+            let has_broker_time = self.reader.setting(topic, "message.timestamp.type")? == "LogAppendTime";
+            let retained_since = self.reader.read(topic, terminal, &mut |record| {
+                let item = Item::new(record, LIVE, is_tail);
+                if has_broker_time && !is_table && !item.is_reply {
+                    return Err(refused(&format!(
+                        "the results in {topic} cannot be matched, because the broker replaces their timestamps; select other topics with --topic"
+                    )));
+                }
+                spool.push(&item)
+            })?;
+            if is_table {
+                let rows = rows_topic(&self.args.follower, topic);
+                self.reader.read(&rows, terminal, &mut |record| {
+                    spool.push(&Item::new(record, FOLLOWER, is_tail))
+                })?;
+            } else {
+                output.since = output.since.max(withheld_since);
+            }
+            if self.reader.setting(topic, "cleanup.policy")? != "compact" {
+                output.since = output.since.max(retained_since);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_withheld(&mut self, terminal: &Terminal<'_>, is_tail: bool) -> Result<i64> {
+        let (results, adds_topics) = (
+            results_topic(&self.args.follower),
+            self.args.topic.is_empty() && !is_tail,
+        );
+        let (outputs, since) = (&mut self.outputs, self.since);
+        self.reader.read(&results, terminal, &mut |record| {
+            let Some(Withheld {
+                topic,
+                timestamp,
+                value,
+                ..
+            }) = record.value.and_then(Withheld::read)
+            else {
+                return Err(refused(&format!(
+                    "a record of {results} is corrupt, or from a newer release; upgrade this tool"
+                )));
+            };
+            if adds_topics && !outputs.contains_key(topic) {
+                outputs.insert(topic.to_owned(), Output::new(false, since)?);
+            }
+            match outputs.get_mut(topic).filter(|output| !output.is_table) {
+                Some(output) => output.spool.push(&Item::new(
+                    &RawRecord {
+                        timestamp,
+                        value,
+                        ..*record
+                    },
+                    FOLLOWER,
+                    is_tail,
+                )),
+                None => Ok(()),
+            }
+        })
+    }
+}
+
+struct Reader<'a> {
+    cluster: &'a dyn Cluster,
+    admin: ClusterAdmin,
+    read_to: BTreeMap<TopicPartition, i64>,
+}
+
+impl Reader<'_> {
+    fn setting(&mut self, topic: &str, name: &str) -> Result<String> {
+        match self
+            .admin
+            .topics
+            .topic_setting(&[topic.to_owned()], name, REQUEST_TIMEOUT)
+        {
+            Err(error) if error.is_unknown_topic() => Ok(String::new()),
+            values => Ok(values?.pop().flatten().unwrap_or_default()),
+        }
+    }
+
+    /// Visits the unread records of a topic. Returns the time from which retention has deleted none of them.
+    fn read(
+        &mut self,
+        topic: &str,
+        terminal: &Terminal<'_>,
+        visit: &mut dyn FnMut(&RawRecord<'_>) -> Result,
+    ) -> Result<i64> {
+        let mut ranges = range::written(&mut self.admin, &[topic.to_owned()])?;
+        // The first timestamp of each partition that has lost records.
+        let mut heads = BTreeMap::<i32, Option<i64>>::new();
+        for (partition, (first, end)) in &mut ranges.0 {
+            let next = self.read_to.insert(partition.clone(), *end).unwrap_or(0);
+            if *first > next {
+                heads.insert(partition.partition, None);
+            }
+            *first = next.max(*first);
+        }
+        let bar = terminal.progress("reading", ranges.offset_count());
+        ranges.read_raw(self.cluster, &bar, &mut |partition, record| {
+            if let Some(head) = heads.get_mut(&partition.partition) {
+                head.get_or_insert(record.timestamp.saturating_add(1));
+            }
+            visit(record)
+        })?;
+        let (retention, now) = (
+            self.setting(topic, "retention.ms")?.parse::<i64>().ok(),
+            range::now_ms(),
+        );
+        let expired = retention.filter(|ms| *ms >= 0).map(|ms| now - ms);
+        Ok(heads
+            .into_values()
+            .map(|head| head.max(expired).unwrap_or(now))
+            .fold(0, i64::max))
+    }
+}
