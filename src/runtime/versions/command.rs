@@ -149,6 +149,7 @@ impl Request {
             saved_tables,
             published_tables: follows.tables,
             expires_ms: now_ms.saturating_add(i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX)),
+            drained_offsets: 0,
             clock: 0,
             remains: None,
             in_doubt_from: None,

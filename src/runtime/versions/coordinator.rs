@@ -23,10 +23,11 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_millis(25);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A clock that is further ahead of the wall clock comes from a wrong timestamp.
 const MAX_AHEAD_MS: i64 = 300_000;
 
-/// Returns how long a phase may wait before the promotion is cancelled. It is also the most that a candidate may lag.
+/// Returns how long a phase may make no progress before the promotion is cancelled. It is also the most that a candidate may lag.
 pub(super) fn patience(service: &Service) -> Duration {
     let running = service.versions.values().filter(|version| version.retired.is_none());
     let delay = running.map(|version| version.program.max_delay_ms).max();
@@ -56,12 +57,21 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         is_prepared: false,
         targets: BTreeMap::new(),
     };
-    let mut waits_since = None;
+    let mut waits_since: Option<Duration> = None;
     while !coordinator.log.outcomes.contains_key(&switch.request) {
         let Err(failure) = coordinator.advance(switch.request).await else {
             waits_since = None;
             continue;
         };
+        let is_slow = waits_since.is_some_and(|since| timer.now().elapsed > since + PROGRESS_INTERVAL);
+        if is_slow
+            && coordinator
+                .record_progress(switch.request)
+                .await
+                .is_ok_and(|has_advanced| has_advanced)
+        {
+            waits_since = None;
+        }
         let (log, now, is_fatal) = (
             &mut coordinator.log,
             timer.now().elapsed,
@@ -133,6 +143,27 @@ impl Coordinator<'_> {
             Ok(())
         };
         self.log.update(change).await
+    }
+
+    /// A drain includes the backlog that has been fetched. Records that it is advancing, if so, which keeps all instances
+    /// from cancelling it.
+    async fn record_progress(&mut self, request: i64) -> AttemptResult<bool> {
+        let inputs = self.old.inputs.values().chain(self.new.inputs.values());
+        let offsets = inputs.map(|input| input.processed()).sum::<i64>();
+        let is_outdated = |switch: &Switch| {
+            let is_draining = switch.request == request && switch.phase == Phase::Drain && switch.can_cancel();
+            is_draining && switch.drained_offsets < offsets
+        };
+        if !self.log.service.switch.as_ref().is_some_and(is_outdated) {
+            return Ok(false);
+        }
+        let change = |service: &mut Service| {
+            if let Some(switch) = service.switch.as_mut().filter(|switch| is_outdated(switch)) {
+                switch.drained_offsets = offsets;
+            }
+            Ok(())
+        };
+        self.log.update(change).await.map(|()| true)
     }
 
     async fn check(&mut self, switch: &Switch) -> AttemptResult {

@@ -110,10 +110,12 @@ impl Progress {
     pub(super) async fn require_step(&mut self, log: &mut Log<'_>, step: i64, what: &str) -> AttemptResult {
         self.read(log, false).await?;
         match self.inputs.iter().find(|(_, input)| input.marks.step < step) {
-            Some((TopicPartition { topic, partition }, _)) => Err(pending(&format!(
-                "the task of {} for {topic}-{partition} has not {what}",
-                self.id
-            ))),
+            Some((TopicPartition { topic, partition }, input)) => {
+                let (id, offset, end) = (&self.id, input.processed(), input.log.end);
+                Err(pending(&format!(
+                    "the task of {id} for {topic}-{partition}, at offset {offset} of {end}, has not {what}"
+                )))
+            }
             None => Ok(()),
         }
     }

@@ -113,6 +113,8 @@ pub struct Switch {
     pub phase: Phase,
     /// The generation at which the phase began.
     pub step: i64,
+    /// The sum of the offsets of both versions, as last recorded during a long drain.
+    pub drained_offsets: i64,
     /// From the drain on: the last event time that belongs to `from`.
     pub clock: i64,
     /// If forced: the ends of the journals of `from`, and its source offsets.

@@ -133,3 +133,28 @@ async fn a_rejected_deployment_names_the_procedure_that_makes_its_change() {
     drain(new).await;
     assert_eq!(site.values("decisions", "a"), [1, 2]);
 }
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_live_version_that_cannot_keep_up_is_replaced() {
+        let (site, time) = (Site::new(1), ago(HOUR));
+        let taking = |ms: u64| {
+            exact(|builder| {
+                let payments = builder.stream::<String, i64>("payments");
+                payments
+                    .peek(move |_, _| std::thread::sleep(millis(ms)))
+                    .to("decisions");
+            })
+        };
+        let (_old, new) = (
+            site.up(site.first(), taking(50)).await,
+            site.up(site.second(), taking(0)).await,
+        );
+        site.write("payments", (0..250).map(|n| ("a", n, time + n)));
+        site.promote("v2").await;
+        drain(new).await;
+        assert_eq!(site.values("decisions", "a"), Vec::from_iter(0..250));
+    }
+}
