@@ -97,9 +97,14 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
     let outcomes = both.map(|(status, error)| (status, error["outcome"].clone()));
     assert_eq!(outcomes, [(429, json!("overloaded")), (504, json!("unknown"))]);
     assert_eq!(call(port, card, JSON, five).await, (200, json!({ "cents": 15 })));
+    assert_passes_deadline_and_trace(port, &cluster, card, five).await;
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+async fn assert_passes_deadline_and_trace(port: u16, cluster: &MemoryCluster, card: &str, body: &str) {
     let traced = format!("{JSON}traceparent: 00-trace\r\n");
     assert_eq!(
-        call(port, &format!("{card}?deadline_ms=60000"), &traced, five).await.0,
+        call(port, &format!("{card}?deadline_ms=60000"), &traced, body).await.0,
         200
     );
     for (topic, header) in [(REQUESTS, "millstream.deadline"), (REPLIES, "traceparent")] {
@@ -117,5 +122,4 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
             .unwrap();
         assert_eq!(count, 1, "{header}");
     }
-    app.close(CloseOptions::default()).await.unwrap();
 }

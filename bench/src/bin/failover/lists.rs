@@ -121,18 +121,18 @@ impl Load {
     }
 }
 
+fn start_broker() -> Result<JvmCluster, BoxError> {
+    let config = ServerConfig::new(1)
+        .property("group.streams.min.session.timeout.ms", 10_000)
+        .property("group.streams.session.timeout.ms", 10_000);
+    Ok(JvmCluster::start(&config)?)
+}
+
 pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
     let clicks = load_clicks(&options.clicks)?
         .iter()
         .map(|(visit, item)| (i64::from(*visit), i64::from(*item)));
-    let config = ServerConfig::new(1)
-        .property("group.streams.min.session.timeout.ms", 10_000)
-        .property("group.streams.session.timeout.ms", 10_000);
-    let (broker, state, builder) = (
-        JvmCluster::start(&config)?,
-        tempfile::tempdir()?,
-        StreamsBuilder::exact(),
-    );
+    let (broker, state, builder) = (start_broker()?, tempfile::tempdir()?, StreamsBuilder::exact());
     let cluster = KafkaCluster::connect(&broker.bootstrap(), &[])?;
     cluster.create_topics(&[NAME], PARTITIONS)?;
     cluster.write(NAME, I64Serde, I64Serde, clicks.clone())?;

@@ -138,6 +138,17 @@ impl Settings {
     }
 }
 
+fn draw_topic_and_age(random: &mut Random, settings: &Settings, disorder: i64) -> (&'static str, i64) {
+    match random.int_below(200) {
+        0 => ("erasures", random.int_below(600) * TICK),
+        1..4 => ("in", -settings.grace),
+        4..50 if random.int_below(disorder) < 5 => ("labels", random.int_below(600) * TICK),
+        4..50 => ("labels", 0),
+        _ if random.int_below(disorder) == 0 => ("in", random.int_below(settings.grace / TICK + 4) * TICK),
+        _ => ("in", 0),
+    }
+}
+
 fn compare_with_model(seed: u64) {
     let mut random = Random(seed);
     let settings = Settings::draw(&mut random);
@@ -153,14 +164,7 @@ fn compare_with_model(seed: u64) {
     for n in 0..500 {
         let is_pause = random.int_below(150) == 0;
         now += random.int_below(if is_pause { 500 } else { step }) * TICK;
-        let (topic, age) = match random.int_below(200) {
-            0 => ("erasures", random.int_below(600) * TICK),
-            1..4 => ("in", -settings.grace),
-            4..50 if random.int_below(disorder) < 5 => ("labels", random.int_below(600) * TICK),
-            4..50 => ("labels", 0),
-            _ if random.int_below(disorder) == 0 => ("in", random.int_below(settings.grace / TICK + 4) * TICK),
-            _ => ("in", 0),
-        };
+        let (topic, age) = draw_topic_and_age(&mut random, &settings, disorder);
         let (key, value, time) = (random.key(), random.int_below(spread), (now - age).max(0));
         let (case, dropped) = (
             format!("seed {seed}, record {n}, {settings:?}"),
@@ -174,11 +178,8 @@ fn compare_with_model(seed: u64) {
                 expected.push((key.clone(), None));
             }
             "labels" => {
-                late = u64::from(
-                    (0..3)
-                        .flat_map(|n| settings.starts(n, cutoff))
-                        .all(|start| time < start),
-                );
+                let mut starts = (0..3).flat_map(|n| settings.starts(n, cutoff));
+                late = u64::from(starts.all(|start| time < start));
                 counted.push((key.clone(), value, time, 2));
             }
             _ if time < cutoff => late = 1,

@@ -218,7 +218,7 @@ fn replies_resume_within_15_s_after_an_instance_is_killed() {
             tokio::time::sleep(seconds(10)).await;
             drop(victim);
         };
-        tokio::join!(futures::future::join_all((0..COUNT).map(|n| call(n))), kill).0
+        tokio::join!(futures::future::join_all((0..COUNT).map(&call)), kill).0
     });
     assert_counted_once(&positions(replies.iter().map(|(reply, _)| &**reply)), COUNT.into(), 3);
     // Requests seven apart have the same key, so this is the longest pause of any partition.
