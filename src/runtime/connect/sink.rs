@@ -160,11 +160,12 @@ impl SinkWorker {
                 "the target of a sink has changed, {MAY_LACK_RECORDS}"
             );
         }
-        let known = self
-            .offset
-            .take()
-            .into_iter()
-            .chain(committed.map(SinkOffset::from_committed));
+        let from_group = committed.map(|committed| {
+            let mut offset = SinkOffset::from_committed(committed);
+            offset.is_stored &= !is_of_another_target(committed, description);
+            offset
+        });
+        let known = self.offset.take().into_iter().chain(from_group);
         self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
         let lag = end - self.offset.as_ref().map_or(first, |offset| offset.next);
         self.status.update(|status| status.lag = u64::try_from(lag).ok());
@@ -187,7 +188,11 @@ impl SinkWorker {
         if self.offset.is_none() {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
-        let has_published = self.offset.as_ref().is_some_and(|offset| offset.written > first);
+        // `resume` reports the loss of an offset that is known to have been stored.
+        let has_published = self
+            .offset
+            .as_ref()
+            .is_some_and(|offset| offset.written > first && !offset.is_stored);
         let body = |port| writers::write(port, self.pool.clone(), (partition, has_published));
         self.stage = Stage::Opening(AdapterTask::spawn(&endpoint.executor, &cx.waker, body), topic_id);
         Ok(())
@@ -202,6 +207,9 @@ impl SinkWorker {
             self.flow.durable.clear();
         }
         let log = self.fetch_bounds(cx)?;
+        if stored.is_none() && self.offset.as_ref().is_some_and(|offset| offset.is_stored) {
+            self.on_lost_offset();
+        }
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
         (consumer.assign(&self.partition, StartOffset::At(offset.next))).map_err(retry_if_missing)?;
@@ -218,6 +226,22 @@ impl SinkWorker {
         Ok(())
     }
 
+    /// Starts over only if the target keeps the last value of each key, because it may still have the records.
+    fn on_lost_offset(&mut self) {
+        let outcome = if self.plan.options.adapter.keeps_last_value() {
+            self.offset = None;
+            self.flow.durable.clear();
+            "so the sink writes again all records that the partition retains"
+        } else {
+            MAY_LACK_RECORDS
+        };
+        self.status.update(|status| status.errors += 1);
+        let (sink, partition) = (&self.plan.endpoint.name, self.partition.partition);
+        if log_throttle::left_out(&format!("{} {partition} {outcome}", self.plan.group)).is_some() {
+            tracing::warn!(sink, partition, "the target has lost its offset, {outcome}");
+        }
+    }
+
     /// Handles the outcome of the write in flight, if it has one.
     fn receive(&mut self, cx: &Context, args: StepArgs) -> AttemptResult {
         let (Stage::Publishing(pipeline), Some(offset)) = (&mut self.stage, &mut self.offset) else {
@@ -226,7 +250,8 @@ impl SinkWorker {
         let now = args.now.elapsed;
         let reply = (pipeline.writer.poll()).map_err(|error| adapter_failure(error, ErrorKind::Production))?;
         let (written, failure) = match reply {
-            Some(FromWriter::Written(records)) => {
+            Some(FromWriter::Written(records, is_stored)) => {
+                offset.is_stored = is_stored;
                 fail_point("sink-written");
                 self.flow
                     .on_written(records.last().map_or(offset.next, |last| last.offset + 1), offset);

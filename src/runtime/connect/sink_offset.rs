@@ -16,6 +16,8 @@ pub(super) struct SinkOffset {
     pub(super) written: i64,
     /// The next offset to read. `written..next` contains only transaction markers, aborted records and skipped records.
     pub(super) next: i64,
+    /// Whether the target has stored an offset. Otherwise a lost offset would look like a target that stores none.
+    pub(super) is_stored: bool,
 }
 
 /// Formats a topic ID. Falls back to the topic name for brokers that have no IDs.
@@ -51,7 +53,8 @@ pub(in crate::runtime) fn with_first_group(mut offset: OffsetToCommit, group: &s
     let known = [0, 1, 2]
         .map(|index| field(&offset, index).unwrap_or_default())
         .join(":");
-    offset.metadata = format!("{PREFIX}{known}:{}", first_group(&offset).unwrap_or(group));
+    let stored = field(&offset, 4).map_or("", |_| ":stored");
+    offset.metadata = format!("{PREFIX}{known}:{}{stored}", first_group(&offset).unwrap_or(group));
     offset
 }
 
@@ -61,11 +64,18 @@ impl SinkOffset {
             topic_id: field(committed, 0).unwrap_or_default().to_owned(),
             written: field(committed, 1).and_then(|text| text.parse().ok()).unwrap_or(0),
             next: committed.offset,
+            is_stored: field(committed, 4).is_some(),
         }
     }
 
     pub(super) fn to_commit(&self, partition: &TopicPartition, description: &str) -> OffsetToCommit {
-        let metadata = format!("{PREFIX}{}:{}:{}", self.topic_id, self.written, target_id(description));
+        let stored = if self.is_stored { "::stored" } else { "" };
+        let metadata = format!(
+            "{PREFIX}{}:{}:{}{stored}",
+            self.topic_id,
+            self.written,
+            target_id(description)
+        );
         OffsetToCommit::new(partition.clone(), self.next, metadata)
     }
 
@@ -100,6 +110,7 @@ impl SinkOffset {
             topic_id: topic_id.to_owned(),
             written,
             next,
+            is_stored: stored.is_some() || known.is_some_and(|known| known.is_stored),
         })
     }
 }

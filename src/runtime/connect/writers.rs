@@ -24,7 +24,8 @@ pub(super) const MAY_LACK_RECORDS: &str = "so it may lack earlier records; to fi
 pub(super) enum FromWriter {
     /// The writer is open. Contains the next offset, if the target stores one.
     Opened(Option<i64>),
-    Written(Vec<SinkRecord>),
+    /// Contains the batch, and whether the target has stored an offset.
+    Written(Vec<SinkRecord>, bool),
     /// Contains the batch, and the offsets of it that are durable nevertheless.
     Failed(Vec<SinkRecord>, Vec<i64>, ConnectError),
 }
@@ -134,7 +135,7 @@ impl<'a> Session<'a> {
         }
         Err(ConnectError::unavailable(match stored {
             Some(_) => "the target has lost writes, or another writer has changed the offset".to_owned(),
-            None => format!("the target has lost its offset, {MAY_LACK_RECORDS}"),
+            None => "the target has lost its offset".to_owned(),
         }))
     }
 
@@ -155,7 +156,7 @@ impl<'a> Session<'a> {
             let end = records.last().map(|last| last.offset + 1);
             self.expected = Some(lease.writer.next_offset().and(end));
             self.release(lease);
-            return Ok(FromWriter::Written(records));
+            return Ok(FromWriter::Written(records, self.expected.flatten().is_some()));
         };
         let durable = lease.writer.partly_written();
         if !durable.is_empty() {

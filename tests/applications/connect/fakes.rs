@@ -171,6 +171,7 @@ impl Drop for Reader {
 
 #[derive(Default)]
 pub(crate) struct Table {
+    pub(crate) keeps_last_value: bool,
     pub(crate) has_begun_write: bool,
     pub(crate) values: Vec<String>,
     /// The stored offsets, or `None` if this target stores none.
@@ -207,6 +208,10 @@ impl Target {
 impl Sink for Target {
     fn describe(&self) -> String {
         "a test target".into()
+    }
+
+    fn keeps_last_value(&self) -> bool {
+        self.lock().keeps_last_value
     }
 
     async fn check(&self) -> Result<(), ConnectError> {

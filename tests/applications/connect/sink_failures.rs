@@ -64,3 +64,27 @@ async fn idle_sink_writes_again_what_its_target_has_lost() {
     target.lock().offsets = offsets;
     until("the records are written again", || target.numbers() == up_to(100)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_offset_is_reported_without_a_write_and_a_table_is_filled_again() {
+    for (keeps_last_value, rewritten) in [(true, 50), (false, 0)] {
+        let (env, target) = (TestEnv::new(), Target::with_offsets());
+        target.lock().keeps_last_value = keeps_last_value;
+        env.write(0..50);
+        env.run(env.app("a").sink("out", target.clone())).await;
+        target.lock().values.clear();
+        target.lock().offsets.as_mut().unwrap().clear();
+        let app = env.start(env.app("a").sink("out", target.clone())).await;
+        until("the loss is reported", || {
+            app.metrics_handle()
+                .report()
+                .connectors
+                .iter()
+                .any(|part| part.errors > 0)
+        })
+        .await;
+        until("the records are written", || target.numbers().len() >= rewritten).await;
+        close(app).await;
+        assert_eq!(target.numbers(), up_to(rewritten));
+    }
+}
