@@ -1,5 +1,7 @@
 //! Handles a record that a sink's external system rejects: calls the production handler and writes a dead letter.
 
+use std::time::Duration;
+
 use super::{
     outbox::{Original, Outbox, Route, Target},
     runner::{Context, StepArgs},
@@ -19,6 +21,9 @@ use crate::{
     task::task_name,
 };
 
+/// A paused sink passes the same record to the handler only this often, because handlers log each call.
+const HANDLER_INTERVAL: Duration = Duration::from_secs(60);
+
 pub(super) struct Rejection {
     offset: i64,
     /// The error that stops the instance or pauses the sink. It is set if the production handler returned `Response::Fail`.
@@ -35,23 +40,15 @@ impl Rejection {
         partition: &TopicPartition,
         record: SinkRecord,
         error: ConnectError,
+        last_failed: &mut Option<(i64, Duration)>,
     ) -> Self {
         let sink = &plan.endpoint;
-        let (handlers, headers, offset) = (&cx.blueprint.config.handlers, Headers::new(), record.offset);
-        (record.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
-        let context = ErrorContext {
-            task_id: &task_name(args.task),
-            node: &sink.name,
-            topic: Some(&sink.topic),
-            partition: partition.partition,
-            offset,
-            timestamp: record.timestamp,
-            headers: &headers,
-            source_key: record.key.as_deref(),
-            source_value: record.value.as_deref(),
-        };
-        let cause = ProcessError::caused(ProcessErrorKind::Production, &sink.name.as_str().into(), error.clone());
-        let failure = (handlers.production.on_production_error(&context, &cause) == Response::Fail).then(|| {
+        let (handlers, offset, now) = (&cx.blueprint.config.handlers, record.offset, args.now.elapsed);
+        *last_failed = last_failed.filter(|&(failed, at)| failed == offset && now < at + HANDLER_INTERVAL);
+        if last_failed.is_none() && call_handler(cx, args, plan, partition, &record, &error) == Response::Fail {
+            *last_failed = Some((offset, now));
+        }
+        let failure = last_failed.is_some().then(|| {
             Error::new(ErrorKind::Production, format!("the target rejects a record: {error}"))
                 .offset(offset)
                 .advised("correct the target, or install a production handler that skips the record")
@@ -131,4 +128,30 @@ impl Rejection {
             .take()
             .map_or(Ok(self.offset), |error| Err(Failure::Fatal(error)))
     }
+}
+
+fn call_handler(
+    cx: &Context,
+    args: StepArgs,
+    plan: &SinkPlan,
+    partition: &TopicPartition,
+    record: &SinkRecord,
+    error: &ConnectError,
+) -> Response {
+    let (sink, headers) = (&plan.endpoint, Headers::new());
+    (record.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
+    let context = ErrorContext {
+        task_id: &task_name(args.task),
+        node: &sink.name,
+        topic: Some(&sink.topic),
+        partition: partition.partition,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        headers: &headers,
+        source_key: record.key.as_deref(),
+        source_value: record.value.as_deref(),
+    };
+    let cause = ProcessError::caused(ProcessErrorKind::Production, &sink.name.as_str().into(), error.clone());
+    let handlers = &cx.blueprint.config.handlers;
+    handlers.production.on_production_error(&context, &cause)
 }

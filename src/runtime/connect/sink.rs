@@ -76,6 +76,8 @@ pub(super) struct SinkWorker {
     status: StatusEntry,
     stage: Stage,
     retry: Retry,
+    /// The offset of the last record that the production handler failed, and when it did.
+    last_failed: Option<(i64, Duration)>,
     offset: Option<SinkOffset>,
     first_group: Option<String>,
     /// The offset that was last sent in a commit request. `None` if that request failed.
@@ -97,6 +99,7 @@ impl SinkWorker {
             status: statuses.register(key, &endpoint.description, now.elapsed),
             stage: Stage::Backoff,
             retry: Retry::default(),
+            last_failed: None,
             offset: None,
             first_group: None,
             committed: None,
@@ -287,7 +290,8 @@ impl SinkWorker {
             let second = records.split_off(records.len() / 2);
             pipeline.unwritten.extend([second, records]);
         } else {
-            let handle = |record| Rejection::handle(cx, args, &self.plan, &self.partition, record, error);
+            let failed = &mut self.last_failed;
+            let handle = |record| Rejection::handle(cx, args, &self.plan, &self.partition, record, error, failed);
             pipeline.rejection = records.pop().map(handle);
         }
         Ok(())

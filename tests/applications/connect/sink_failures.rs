@@ -1,5 +1,9 @@
 //! A sink that fails, or whose target loses writes, while the application keeps running.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use millstream::dsl::engine;
+
 use super::*;
 
 async fn until_paused(app: &KafkaStreams, text: &str) {
@@ -87,4 +91,27 @@ async fn lost_offset_is_reported_without_a_write_and_a_table_is_filled_again() {
         close(app).await;
         assert_eq!(target.numbers(), up_to(rewritten));
     }
+}
+
+struct CountAndFail(AtomicUsize);
+
+impl engine::ProductionHandler for CountAndFail {
+    fn on_production_error(&self, _: &engine::ErrorContext<'_>, _: &engine::ProcessError) -> engine::Response {
+        self.0.fetch_add(1, Relaxed);
+        engine::Response::Fail
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_sink_does_not_call_the_handler_on_every_retry() {
+    let (env, calls) = (TestEnv::new(), Arc::new(CountAndFail(AtomicUsize::new(0))));
+    let handlers = Handlers {
+        production: calls.clone(),
+        ..Handlers::default()
+    };
+    let sink = SinkOptions::new(Target::default()).pause_on_failure(true);
+    let app = env.start(env.app("a").handlers(handlers).sink("out", sink)).await;
+    env.write(["bad"]);
+    until_paused(&app, "not a number").await;
+    assert_eq!(calls.0.load(Relaxed), 1);
 }
