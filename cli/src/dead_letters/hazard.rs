@@ -7,12 +7,15 @@ use crate::invocation::ReplayOptions;
 pub(super) const REPLAY_HEADER: &str = "millstream.replay";
 /// Set by the library on a letter that was too large to be written in full.
 const OMITTED_HEADER: &str = "millstream.payload.omitted";
+/// Names the sink whose target rejected the record.
+const SINK_HEADER: &str = "__streams.errors.sink";
 
 /// A reason to skip a letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Hazard {
     NoSourceRecord,
     PayloadOmitted,
+    RejectedBySink,
     HadEffects,
     TaskFailed,
     /// The letter was written by an earlier version or by Kafka Streams.
@@ -24,6 +27,9 @@ impl Hazard {
     pub(super) fn from_headers(headers: &Headers, is_empty: bool) -> Option<Self> {
         if headers.last(OMITTED_HEADER).is_some() {
             return Some(Self::PayloadOmitted);
+        }
+        if !is_empty && headers.last(SINK_HEADER).is_some() {
+            return Some(Self::RejectedBySink);
         }
         let header = headers.last(REPLAY_HEADER);
         match header.as_ref().and_then(|header| header.value.as_deref()) {
@@ -40,7 +46,7 @@ impl Hazard {
         match self {
             // Sending an empty record instead of the payload could delete a row.
             Self::NoSourceRecord | Self::PayloadOmitted => false,
-            Self::HadEffects | Self::TaskFailed => options.force,
+            Self::RejectedBySink | Self::HadEffects | Self::TaskFailed => options.force,
             Self::Unknown => options.force || options.include_unknown,
         }
     }
@@ -50,6 +56,7 @@ impl Hazard {
         match self {
             Self::NoSourceRecord => "no_source_record",
             Self::PayloadOmitted => "payload_omitted",
+            Self::RejectedBySink => "rejected_by_sink",
             Self::HadEffects => "had_effects",
             Self::TaskFailed => "task_failed",
             Self::Unknown => "effects_unknown",
@@ -60,6 +67,10 @@ impl Hazard {
         match self {
             Self::NoSourceRecord => "the letter holds no source record, so there is nothing to send",
             Self::PayloadOmitted => "the payload was omitted as too large; copy the record from its source offset",
+            Self::RejectedBySink => {
+                "the target of a sink rejected the record; --force appends it to its topic again, where it overwrites \
+                 any newer value of its key for every sink and consumer"
+            }
             Self::HadEffects => "the record already had effects on state or output; --force repeats them",
             Self::TaskFailed => "the task stopped and reads the record again on restart; --force sends it anyway",
             Self::Unknown => {
