@@ -23,12 +23,22 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
             "check the path and the working directory",
         ));
     }
+    if !paths.iter().all(|path| is_empty_part(path, format)) {
+        paths.retain(|path| !is_empty_part(path, format));
+    }
     paths.sort();
     let with_size = |path: PathBuf| {
         let size = path.metadata().map_err(Problem::read_error)?.len();
         Ok((path, size))
     };
     paths.into_iter().map(with_size).collect()
+}
+
+/// Spark writes a text part without rows as zero bytes. A Parquet or gzip file of that size is truncated.
+fn is_empty_part(path: &Path, format: Option<Format>) -> bool {
+    format.or_else(|| Format::from_extension(path).ok()) != Some(Format::Parquet)
+        && path.extension().is_none_or(|last| !last.eq_ignore_ascii_case("gz"))
+        && path.metadata().is_ok_and(|file| file.is_file() && file.len() == 0)
 }
 
 /// Returns the files that match a glob pattern. Wildcards do not match hidden files, such as an unfinished output.

@@ -127,3 +127,12 @@ fn a_parquet_column_does_not_hide_a_partition_with_a_similar_name() {
     assert_eq!(read(folder.open(""), line).unwrap(), ["a 1 x"]);
     assert_eq!(read(folder.open("").key_column("Card"), line).unwrap(), ["b 1 x"]);
 }
+
+#[test]
+fn a_text_part_of_zero_bytes_has_no_rows() {
+    let folder = Folder::new();
+    folder.put("t/part-0.csv", "").put("t/part-1.csv", CSV);
+    for path in ["t", "t/*.csv"] {
+        assert_eq!(read(folder.open(path), line).unwrap(), ["a 1 -"]);
+    }
+}
