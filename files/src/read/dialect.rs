@@ -46,7 +46,7 @@ impl Dialect {
             None => DELIMITERS.to_vec(),
         };
         if let Some(names) = &settings.column_names {
-            return Self::for_width(names.len(), sample, &delimiters, settings);
+            return Self::for_names(names, sample, &delimiters, settings);
         }
         let mut best = None;
         let mut first_problem = None;
@@ -103,8 +103,8 @@ impl Dialect {
     }
 
     /// Chooses the delimiter that gives most rows the width of `column_names`.
-    fn for_width(width: usize, sample: &[u8], delimiters: &[u8], settings: &Settings) -> Result<Self, Problem> {
-        let header_line = settings.header_line.unwrap_or(0);
+    fn for_names(names: &[String], sample: &[u8], delimiters: &[u8], settings: &Settings) -> Result<Self, Problem> {
+        let (width, header_line) = (names.len(), settings.header_line.unwrap_or(0));
         let candidates = delimiters.iter().map(|&delimiter| {
             let (rows, _) = sample_rows(sample, delimiter, settings.quoting, header_line.saturating_add(1));
             let fitting = rows
@@ -113,18 +113,56 @@ impl Dialect {
             (fitting.count(), delimiter, rows)
         });
         match candidates.min_by_key(|(fitting, ..)| Reverse(*fitting)) {
-            Some((fitting, delimiter, rows)) if fitting > 0 || rows.is_empty() => Ok(Self {
-                delimiter,
-                header_line,
-                header_may_be_data: false,
-                notations: notations(&rows, width, delimiter, settings),
-            }),
+            Some((fitting, delimiter, rows)) if fitting > 0 || rows.is_empty() => {
+                if settings.header_line.is_none() {
+                    check_no_header(&rows, names)?;
+                }
+                Ok(Self {
+                    delimiter,
+                    header_line,
+                    header_may_be_data: false,
+                    notations: notations(&rows, width, delimiter, settings),
+                })
+            }
             _ => Err(Problem::setting(
                 format!("none of the first rows has the {width} fields of `column_names`"),
                 "give a name for each column, or set `delimiter` or `quoting`",
             )),
         }
     }
+}
+
+/// Fails if the first full row has only text, and either repeats `names` or has a word above a column of numbers or times.
+fn check_no_header(rows: &[SampleRow], names: &[String]) -> Result<(), Problem> {
+    let mut rows = rows.iter().skip_while(|row| row.width < names.len());
+    let Some(first) = rows.next().filter(|row| numeric_columns(row).is_empty()) else {
+        return Ok(());
+    };
+    let has_value = |field: &str| {
+        !["", "null", "n", "na", "nan", "inf"]
+            .iter()
+            .any(|word| same_name(field, word))
+    };
+    let is_above_numbers = |column: usize| {
+        let fields = rows.clone().filter_map(|row| row.fields.get(column));
+        let mut values = fields.filter(|field| has_value(field)).peekable();
+        has_value(&first.fields[column])
+            && FieldKind::classify(&first.fields[column]) == FieldKind::Text
+            && values.peek().is_some()
+            && values.all(|field| FieldKind::classify(field) == FieldKind::NumberOrTime)
+    };
+    let repeats_names = first
+        .fields
+        .iter()
+        .zip(names)
+        .all(|(field, name)| same_name(field, name));
+    if repeats_names || (0..first.fields.len()).any(is_above_numbers) {
+        return Err(Problem::setting(
+            format!("line {} looks like a header, but would be read as data", first.line),
+            "give its line (`header_line`) to replace it, or 0 if it is data",
+        ));
+    }
+    Ok(())
 }
 
 fn no_header_error(sample: &[u8]) -> Problem {

@@ -46,7 +46,8 @@ impl<K> KeyColumn<K> {
                 if is_text_key() {
                     tracing::warn!(
                         column = self.name,
-                        "a key ends in `.0`, so it differs from the same integer in other inputs; use an `i64` key"
+                        "a key ends in `.0`, so it differs from the same integer in other inputs; export the column \
+                         as integers or text"
                     );
                 }
             });

@@ -238,3 +238,13 @@ fn the_output_has_all_alerts_and_never_replaces_the_input() {
         ],
     );
 }
+
+#[test]
+fn a_german_header_is_listed_and_not_read_as_data() {
+    let file = "Konto;Buchungstag;Betrag\nDE1;01.12.2026;-10,25\n";
+    assert_has(&replay(file, &[]).1, &["one of: Konto, Buchungstag, Betrag"]);
+    assert_has(
+        &replay(file, &["--column-names", "card,time,amount"]).1,
+        &["--header-line NUMBER"],
+    );
+}

@@ -101,6 +101,10 @@ fn column_names_supply_or_replace_a_header() {
         ["a 1 -"]
     );
     assert!(read(input(""), line).unwrap().is_empty());
+    for text in ["x,y,z\na,0,1\n", "Card,At,Amount\n"] {
+        assert_fails(input(text), &["line 1 looks like a header", "`header_line`"]);
+    }
+    assert_eq!(read(input("a,0,1\n").header_line(0), line).unwrap(), ["a 1 -"]);
     assert_fails(input("a,0,1,2\n"), &["3 fields", "`column_names`"]);
     let colons = folder.put("p.csv", "a::0::5\n").open::<Value>("p.csv").delimiter(':');
     let found = crate::support::values(colons.column_names(["card", "", "at", "", "stars"]));

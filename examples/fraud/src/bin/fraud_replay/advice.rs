@@ -20,7 +20,7 @@ const REWORDINGS: [(&str, &str); 6] = [
     ("(`column`", "(`--time`, `--card`, `--amount`"),
 ];
 /// A part of an error, and flags that may help. Capitals stand for what only the user knows.
-const REMEDIES: [(&str, &str); 14] = [
+const REMEDIES: [(&str, &str); 15] = [
     ("`--file-format`", "--file-format FORMAT"),
     ("`--time COLUMN`", "--time COLUMN"),
     ("`--date COLUMN`", "--date COLUMN"),
@@ -34,6 +34,7 @@ const REMEDIES: [(&str, &str); 14] = [
     ("set the decimal mark", "--decimal-mark ,"),
     ("expected true, false", "--no-label"),
     ("other forms need", "--time-format FORMAT"),
+    ("looks like a header", "--header-line NUMBER"),
     ("is above the header", "--header-line NUMBER"),
 ];
 /// A column that identifies a public data set, and the unit of its times: PaySim, BankSim and IEEE-CIS.

@@ -80,19 +80,25 @@ pub(crate) struct ChosenColumns {
 
 impl Columns {
     pub(crate) fn choose(&self, names: &[String]) -> Result<ChosenColumns, String> {
+        // A payment has digits in its time and amount, so a full row without any is a header, in whatever language.
+        let is_header = names.len() >= 3
+            && names
+                .iter()
+                .all(|name| !name.is_empty() && !name.contains(char::is_numeric));
         let required = |from_flag: &Option<String>, candidates, flag: &str| {
             from_flag
                 .clone()
                 .or_else(|| find_column(names, candidates))
                 .ok_or_else(|| {
                     let is_known = |name: &str| {
-                        [TIME, CARD, AMOUNT]
-                            .iter()
-                            .any(|candidates| matches_candidate(name, candidates))
+                        is_header
+                            || [TIME, CARD, AMOUNT]
+                                .iter()
+                                .any(|candidates| matches_candidate(name, candidates))
                     };
                     let advice = match millstream_files::list_columns(names, is_known) {
                         Some(names) => format!("add `--{flag} COLUMN` with one of: {names}"),
-                        None => format!("add a header row, or `--{flag} COLUMN`"),
+                        None => format!("add `--{flag} COLUMN`, or add a header row if there is none"),
                     };
                     format!("no column has a usual name for the {flag}; {advice}")
                 })
