@@ -224,7 +224,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Names the columns of CSV without a header. An empty name skips its column. Together with
-    /// [`header_line`](Self::header_line), the names replace that line. Reading fails if their number fits no row.
+    /// [`header_line`](Self::header_line), the names replace that line. Reading fails if their number fits no row,
+    /// or if the first row looks like a header. `header_line(0)` declares that row to be data.
     pub fn column_names(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.decoder.settings.column_names = Some(names.into_iter().map(Into::into).collect());
         self
