@@ -71,7 +71,7 @@ fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment()
                 assert!(!Arc::ptr_eq(&before.handlers, &after.handlers), "{name}");
                 continue;
             }
-            let mut values = "7 7s 7MiB 7GiB true h:1 exactly_once classic never native"
+            let mut values = "7 7s 7h 7MiB 7GiB true h:1 exactly_once classic never native"
                 .split(' ')
                 .map(read);
             assert!(values.any(|read| read.is_some() && read != unset), "{name}");
