@@ -46,8 +46,8 @@ impl Hazard {
         match self {
             // Sending an empty record instead of the payload could delete a row.
             Self::NoSourceRecord | Self::PayloadOmitted => false,
-            Self::RejectedBySink | Self::HadEffects | Self::TaskFailed => options.force,
-            Self::Unknown => options.force || options.include_unknown,
+            Self::HadEffects | Self::TaskFailed => options.force,
+            Self::RejectedBySink | Self::Unknown => options.force || options.include_unknown,
         }
     }
 

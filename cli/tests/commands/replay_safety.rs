@@ -151,7 +151,7 @@ fn hazardous_letters_are_replayed_only_with_a_flag_and_a_payload() {
 }
 
 #[test]
-fn a_letter_of_a_sink_needs_force() {
+fn a_letter_of_a_sink_is_skipped_with_its_danger() {
     let (cluster, headers) = (cluster(&["old", "new"]), Headers::new());
     for (name, text) in [("topic", "in"), ("partition", "0"), ("offset", "0"), ("sink", "table")] {
         headers.add(&format!("__streams.errors.{name}"), Some(text.as_bytes()));
@@ -159,6 +159,6 @@ fn a_letter_of_a_sink_needs_force() {
     let mut writer = cluster.writer("failed", StringSerde, StringSerde).unwrap();
     writer.send_with_headers("a", "old", None, &headers).unwrap();
     writer.flush().unwrap();
-    assert_skipped(&cluster, &["--include-unknown"], "overwrites any newer value");
+    assert_skipped(&cluster, &[], "overwrites any newer value");
     assert_eq!(replay(&cluster, &["--force"]).0, ["old"]);
 }

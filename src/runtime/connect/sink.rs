@@ -211,7 +211,7 @@ impl SinkWorker {
         }
         let log = self.fetch_bounds(cx)?;
         if stored.is_none() && self.offset.as_ref().is_some_and(|offset| offset.is_stored) {
-            self.on_lost_offset();
+            self.on_lost_offset(cx.blueprint.topology.event_time().is_exact());
         }
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
@@ -229,9 +229,10 @@ impl SinkWorker {
         Ok(())
     }
 
-    /// Starts over only if the target keeps the last value of each key, because it may still have the records.
-    fn on_lost_offset(&mut self) {
-        let outcome = if self.plan.options.adapter.keeps_last_value() {
+    /// Starts over only if the target keeps the last value of each key, because it may still have the records. Keys then
+    /// return to older values for a while, which an application of `new()` does not expect.
+    fn on_lost_offset(&mut self, is_exact: bool) {
+        let outcome = if is_exact && self.plan.options.adapter.keeps_last_value() {
             self.offset = None;
             self.flow.durable.clear();
             "so the sink writes again all records that the partition retains"

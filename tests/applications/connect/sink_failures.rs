@@ -71,14 +71,25 @@ async fn idle_sink_writes_again_what_its_target_has_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_offset_is_reported_without_a_write_and_a_table_is_filled_again() {
-    for (keeps_last_value, rewritten) in [(true, 50), (false, 0)] {
+    for (is_exact, keeps_last_value, rewritten) in [(true, true, 50), (true, false, 0), (false, true, 0)] {
+        let builder = if is_exact {
+            StreamsBuilder::exact()
+        } else {
+            StreamsBuilder::new()
+        };
+        builder.stream::<String, String>("in").to("out");
         let (env, target) = (TestEnv::new(), Target::with_offsets());
         target.lock().keeps_last_value = keeps_last_value;
         env.write(0..50);
         env.run(env.app("a").sink("out", target.clone())).await;
         target.lock().values.clear();
         target.lock().offsets.as_mut().unwrap().clear();
-        let app = env.start(env.app("a").sink("out", target.clone())).await;
+        let app = start_app(
+            env.app("a").sink("out", target.clone()),
+            &env.cluster,
+            builder.build().unwrap(),
+        )
+        .await;
         until("the loss is reported", || {
             app.metrics_handle()
                 .report()
