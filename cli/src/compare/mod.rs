@@ -67,8 +67,18 @@ impl Compare {
         if self.roles(cluster)?.versions[&self.live].role_since != service.versions[&self.live].role_since {
             return Err(refused("the roles have changed meanwhile; repeat the command"));
         }
+        let outputs = &service.versions[&self.follower].program.outputs;
+        let mut skipped = Vec::<String>::new();
         let mut reports = Vec::new();
         for (topic, output) in sides.outputs {
+            if outputs.get(&topic) == Some(&false) && !self.topic.contains(&topic) {
+                terminal.line(&format!(
+                    "{} is not compared: the follower skips an async call before it",
+                    escape(&topic)
+                ))?;
+                skipped.push(topic);
+                continue;
+            }
             let decoder = Decoder::new(&topic, registry.clone());
             let mut report = Report::new(&topic, output.is_table, output.since, self.examples.into());
             output
@@ -79,7 +89,7 @@ impl Compare {
         let heading = format!("results that were written until {}\n", format_time(until));
         terminal.print(
             || reports.iter().fold(heading, |text, report| text + &report.text()),
-            || json!({"until": until, "topics": reports.iter().map(Report::json).collect::<Value>()}),
+            || json!({"until": until, "skipped": skipped, "topics": reports.iter().map(Report::json).collect::<Value>()}),
         )?;
         if reports.iter().any(Report::differs) {
             return Ok(Exit::StateLost);

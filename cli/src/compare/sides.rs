@@ -57,7 +57,13 @@ impl<'a> Sides<'a> {
             OffsetRanges::fetch(&mut admin, topic)?;
         }
         if topics.is_empty() {
-            topics.extend(live.program.tables.iter().chain(&follower.program.tables).cloned());
+            topics.extend(
+                live.program
+                    .outputs
+                    .keys()
+                    .chain(follower.program.outputs.keys())
+                    .cloned(),
+            );
         }
         let mut outputs = BTreeMap::new();
         for topic in topics {

@@ -304,3 +304,21 @@ async fn a_stopped_live_version_is_replaced_only_by_force() {
     assert_eq!(succeed(&site.cluster, &["read", "decisions"]).lines().count(), 2);
     site.says(&["describe", "fraud"], "fraud is retired");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_output_that_the_follower_never_writes_differs_unless_it_skips_a_call() {
+    let calling = |has_output: bool| {
+        exact(|builder| {
+            let payments = builder.stream::<String, i64>("payments");
+            let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
+            payments.map_values_async(call, Async::named("echo")).to("counts");
+            if has_output {
+                payments.to("decisions");
+            }
+        })
+    };
+    let site = Site::new(&[("a", 1)]);
+    let _apps = site.both(calling(true), calling(false)).await;
+    assert_eq!(site.expect(&COMPARE, [0, 0, 1, 0])["topic"], "decisions");
+    assert_eq!(site.json(&COMPARE).1["skipped"], json!(["counts"]));
+}

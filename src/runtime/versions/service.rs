@@ -58,6 +58,9 @@ pub struct Program {
     /// The sources whose journals are compacted.
     pub source_tables: BTreeSet<String>,
     pub repartition_topics: Vec<String>,
+    /// The output topics, and whether it computes their results as a follower.
+    #[serde(default)]
+    pub outputs: BTreeMap<String, bool>,
     /// The outputs that are compacted, or whose sink keeps the last value of each key.
     pub tables: Vec<String>,
     /// The names of its sources of other systems.

@@ -54,7 +54,9 @@ pub(super) fn describe(
         let is_compacted = setting(session, &topic, "cleanup.policy")?.is_some_and(|policy| policy.contains("compact"));
         tables.extend((is_compacted || connectors.keeps_last_value(&topic)).then_some(topic));
     }
+    let output = |topic: &String| (topic.clone(), topology.follower_computes(topic));
     Ok(Program {
+        outputs: outputs(topology).iter().map(output).collect(),
         retention_ms: i64::try_from(retention.as_millis()).unwrap_or(i64::MAX),
         sources: external_names(topology.subtopologies().iter().flat_map(|part| &part.sources)).collect(),
         source_tables: declared.tables.iter().map(ToString::to_string).collect(),
