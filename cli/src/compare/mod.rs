@@ -32,6 +32,9 @@ pub(crate) struct Compare {
     /// Only this output topic; may be repeated.
     #[arg(long)]
     topic: Vec<String>,
+    /// Compare only the last value of each key in this topic, as for a compacted one; may be repeated.
+    #[arg(long, value_name = "TOPIC")]
+    table: Vec<String>,
     /// Only results at or after this time: 2026-01-31T12:00:00Z, or 2h for the last two hours.
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     since: Option<i64>,

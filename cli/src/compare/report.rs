@@ -153,6 +153,9 @@ impl Report {
         for (field, count) in &self.fields {
             text += &format!("  {} differs in {count}\n", escape(field));
         }
+        if !self.is_table && self.only_live + self.only_follower > 0 {
+            text += "  if a table writes this topic, its record cache skips updates; compare it with --table\n";
+        }
         for example in &self.examples {
             text += &format!("  example: {}\n", escape::json(example));
         }

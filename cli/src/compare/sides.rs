@@ -21,15 +21,18 @@ use crate::{
 pub(super) struct Output {
     pub(super) spool: Spool,
     pub(super) is_table: bool,
+    /// Whether the follower keeps its rows in a topic of their own.
+    has_rows: bool,
     /// The first timestamp to compare.
     pub(super) since: i64,
 }
 
 impl Output {
-    fn new(is_table: bool, since: i64) -> Result<Self> {
+    fn new(is_table: bool, has_rows: bool, since: i64) -> Result<Self> {
         Ok(Self {
             spool: Spool::new()?,
             is_table,
+            has_rows,
             since,
         })
     }
@@ -38,7 +41,7 @@ impl Output {
 pub(super) struct Sides<'a> {
     reader: Reader<'a>,
     args: &'a Compare,
-    /// The lowest `since` of an output that is not a table.
+    /// The lowest `since` of an output without a topic of rows.
     since: i64,
     pub(super) outputs: BTreeMap<String, Output>,
 }
@@ -52,11 +55,11 @@ impl<'a> Sides<'a> {
         // A promotion publishes tables, so their rows are those of the live version whatever their age.
         let since = rows_since.max(range::live_since(service));
         let (live, follower) = (&service.versions[&args.live], &service.versions[&args.follower]);
-        let mut topics = args.topic.clone();
+        let mut topics = [args.topic.as_slice(), args.table.as_slice()].concat();
         for topic in &topics {
             OffsetRanges::fetch(&mut admin, topic)?;
         }
-        if topics.is_empty() {
+        if args.topic.is_empty() {
             topics.extend(
                 live.program
                     .outputs
@@ -67,11 +70,15 @@ impl<'a> Sides<'a> {
         }
         let mut outputs = BTreeMap::new();
         for topic in topics {
-            let is_table = follower
+            let has_rows = follower
                 .follows
                 .as_ref()
                 .is_some_and(|follows| follows.tables.contains(&topic));
-            outputs.insert(topic, Output::new(is_table, if is_table { rows_since } else { since })?);
+            let is_table = has_rows || args.table.contains(&topic);
+            outputs.insert(
+                topic,
+                Output::new(is_table, has_rows, if has_rows { rows_since } else { since })?,
+            );
         }
         let reader = Reader {
             cluster,
@@ -101,7 +108,7 @@ impl<'a> Sides<'a> {
                 }
                 spool.push(&item)
             })?;
-            if is_table {
+            if output.has_rows {
                 let rows = rows_topic(&self.args.follower, topic);
                 self.reader.read(&rows, terminal, &mut |record| {
                     spool.push(&Item::new(record, FOLLOWER, is_tail))
@@ -135,9 +142,9 @@ impl<'a> Sides<'a> {
                 )));
             };
             if adds_topics && !outputs.contains_key(topic) {
-                outputs.insert(topic.to_owned(), Output::new(false, since)?);
+                outputs.insert(topic.to_owned(), Output::new(false, false, since)?);
             }
-            match outputs.get_mut(topic).filter(|output| !output.is_table) {
+            match outputs.get_mut(topic).filter(|output| !output.has_rows) {
                 Some(output) => output.spool.push(&Item::new(
                     &RawRecord {
                         timestamp,

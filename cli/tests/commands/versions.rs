@@ -173,7 +173,10 @@ async fn equal_versions_do_not_differ_under_traffic_or_after_retention() {
     let regrouped = || {
         exact(|builder| {
             let amounts = builder.stream::<String, i64>("payments").group_by(|_, cents| *cents);
-            amounts.count().to_stream().to("decisions");
+            amounts
+                .count_with(Materialized::named("amounts").caching(false))
+                .to_stream()
+                .to("decisions");
         })
     };
     let (site, is_done) = (Site::new(&[("a", 1)]), AtomicBool::new(false));
@@ -321,4 +324,20 @@ async fn an_output_that_the_follower_never_writes_differs_unless_it_skips_a_call
     let _apps = site.both(calling(true), calling(false)).await;
     assert_eq!(site.expect(&COMPARE, [0, 0, 1, 0])["topic"], "decisions");
     assert_eq!(site.json(&COMPARE).1["skipped"], json!(["counts"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cached_table_in_an_ordinary_topic_is_compared_by_its_last_values() {
+    let cached = || {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            cards.count().to_stream().to("decisions");
+        })
+    };
+    let site = Site::new(&[("a", 1), ("b", 1)]);
+    let live = site.start("fraud", cached()).await;
+    site.pay(&[("a", 1)]);
+    live.until_caught_up(TIMEOUT).await.unwrap();
+    let _follower = site.start("fraud-2", cached()).await;
+    site.expect(&["compare", "fraud", "fraud-2", "--table", "decisions"], [2, 0, 0, 0]);
 }
