@@ -47,7 +47,7 @@ impl<K> KeyColumn<K> {
                     tracing::warn!(
                         column = self.name,
                         "a key ends in `.0`, so it differs from the same integer in other inputs; export the column \
-                         as integers or text"
+                         as integers or text, or use an `i64` key in a program"
                     );
                 }
             });
