@@ -15,8 +15,12 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Socket for T {}
 
-/// Connects to the endpoint. The caller must apply a timeout, which should also cover its own handshake.
-pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Socket>, ConnectError> {
+/// Connects to the endpoint. The caller must apply a timeout, which should also cover its own handshake. `on_open` sees the
+/// socket before TLS starts.
+pub(crate) async fn connect(
+    endpoint: &Endpoint,
+    on_open: impl FnOnce(&TcpStream) -> std::io::Result<()>,
+) -> Result<Box<dyn Socket>, ConnectError> {
     let config = endpoint.tls.as_ref().map(|files| files.client_config()).transpose()?;
     let failed = |error: std::io::Error| match is_tls_failure(&error) {
         true => ConnectError::fatal(format!(
@@ -28,6 +32,7 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Socket>, Conn
     let stream = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await;
     let stream = stream.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
+    on_open(&stream).map_err(failed)?;
     let Some(config) = config else {
         return Ok(Box::new(stream));
     };

@@ -1,6 +1,7 @@
 //! Opens a session, and classifies the broker's errors.
 
 use std::fmt;
+use std::net::Shutdown;
 use std::time::Duration;
 
 use fe2o3_amqp::connection::{ConnectionHandle, OpenError};
@@ -11,6 +12,9 @@ use fe2o3_amqp::types::primitives::{Array, Symbol};
 use fe2o3_amqp::types::sasl::SaslCode;
 use fe2o3_amqp::{Connection, Session};
 use millstream::connect::ConnectError;
+use socket2::SockRef;
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 
 use crate::endpoint::Endpoint;
 use crate::socket;
@@ -18,6 +22,8 @@ use crate::tls::is_tls_failure;
 
 /// How long the broker may take to respond, or stay silent.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the broker may take to confirm that a connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
@@ -32,6 +38,18 @@ pub(super) struct Queue {
 pub(super) struct Channel {
     pub(super) session: SessionHandle<()>,
     pub(super) connection: ConnectionHandle<()>,
+    _in_use: oneshot::Sender<()>,
+}
+
+/// Shuts a socket down after its channel is dropped. The client would keep it open while a silent broker owes a response.
+fn close_after(dropped: oneshot::Receiver<()>, stream: &TcpStream) -> std::io::Result<()> {
+    let socket = SockRef::from(stream).try_clone()?;
+    tokio::spawn(async move {
+        let _ = dropped.await;
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
+        socket.shutdown(Shutdown::Both)
+    });
+    Ok(())
 }
 
 impl Queue {
@@ -68,7 +86,9 @@ impl Queue {
             (Some(username), Some(password)) => SaslProfile::Plain { username, password },
             _ => SaslProfile::Anonymous,
         };
-        let socket = self.with_timeout(socket::connect(&self.endpoint)).await??;
+        let (_in_use, dropped) = oneshot::channel();
+        let socket = socket::connect(&self.endpoint, |stream| close_after(dropped, stream));
+        let socket = self.with_timeout(socket).await??;
         let builder = Connection::builder()
             .container_id(format!("millstream-{}", uuid::Uuid::new_v4()))
             .hostname(self.endpoint.host.as_str())
@@ -78,7 +98,11 @@ impl Queue {
         let mut connection = opened.map_err(|error| self.classify_open_error(error))?;
         let session = self.with_timeout(Session::begin(&mut connection)).await?;
         let session = session.map_err(|error| self.connection_error(error))?;
-        Ok(Channel { session, connection })
+        Ok(Channel {
+            session,
+            connection,
+            _in_use,
+        })
     }
 
     pub(super) async fn with_timeout<T>(&self, call: impl Future<Output = T>) -> Result<T, ConnectError> {

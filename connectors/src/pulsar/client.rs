@@ -115,7 +115,7 @@ impl Topic {
             }),
             ..Default::default()
         };
-        let mut frames = Framed::new(socket::connect(&self.endpoint).await?, Codec);
+        let mut frames = Framed::new(socket::connect(&self.endpoint, |_| Ok(())).await?, Codec);
         let sent = frames.send(Message { command, payload: None }).await;
         sent.map_err(|error| self.connection_error(error))?;
         let response = frames.next().await;

@@ -82,7 +82,7 @@ impl Connection {
         let attempt = async {
             let failed = |error: lapin::Error| classify(endpoint, &error);
             let mut socket = if is_relayed {
-                relay::start(&runtime, crate::socket::connect(endpoint).await?).await
+                relay::start(&runtime, crate::socket::connect(endpoint, |_| Ok(())).await?).await
             } else {
                 let addresses = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port)).await;
                 let addresses: Vec<_> = addresses.map_err(|error| failed(error.into()))?.collect();

@@ -57,7 +57,7 @@ impl Connection {
                 .map_err(|_| ConnectError::fatal(format!("{endpoint}: the path must be the number of a database")))?,
         };
         let attempt = async {
-            let (settings, socket) = (settings(endpoint), socket::connect(endpoint).await?);
+            let (settings, socket) = (settings(endpoint), socket::connect(endpoint, |_| Ok(())).await?);
             let config = AsyncConnectionConfig::new().set_response_timeout(Some(RESPONSE_TIMEOUT));
             let opened = MultiplexedConnection::new_with_config(&settings, socket, config).await;
             let (client, driver) = opened.map_err(|error| classify(endpoint, &error))?;
