@@ -63,7 +63,7 @@ fn cluster(time: i64) -> MemoryCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_are_answered_in_order_with_one_request_per_instance() {
+async fn rows_are_returned_in_key_order_with_one_request_per_instance() {
     let topology = topology(|builder| {
         let numbers = builder.stream::<String, i64>("in").group_by_key();
         drop(numbers.reduce_with(|a, b| a + b, "sums"));

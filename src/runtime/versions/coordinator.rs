@@ -28,7 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_AHEAD_MS: i64 = 300_000;
 
 /// Returns how long a phase may make no progress before the promotion is cancelled. It is also the most that a candidate may lag.
-pub(super) fn patience(service: &Service) -> Duration {
+pub(super) fn phase_timeout(service: &Service) -> Duration {
     let running = service.versions.values().filter(|version| version.retired.is_none());
     let delay = running.map(|version| version.program.max_delay_ms).max();
     Duration::from_secs(5) + Duration::from_millis(delay.unwrap_or(0))
@@ -81,7 +81,7 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
             crate::error::Error::from(failure),
             now - *waits_since.get_or_insert(now),
         );
-        if is_fatal || waited > patience(&log.service) {
+        if is_fatal || waited > phase_timeout(&log.service) {
             if log.service.switch.as_ref().is_some_and(Switch::can_cancel) {
                 log.cancel(switch.request, error.message()).await?;
             } else if is_fatal {

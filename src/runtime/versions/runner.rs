@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    coordinator::{self, patience},
+    coordinator::{self, phase_timeout},
     log::Log,
     service::{Phase, Service, Switch},
 };
@@ -150,7 +150,7 @@ async fn watch(
             .switch
             .as_ref()
             .filter(|switch| switch.phase > Phase::Prepare && switch.can_cancel())
-            && timer.now().elapsed > seen_at + patience(&log.service) + Duration::from_secs(2)
+            && timer.now().elapsed > seen_at + phase_timeout(&log.service) + Duration::from_secs(2)
         {
             let (request, cause) = (
                 switch.request,

@@ -11,7 +11,7 @@ use super::*;
 struct State {
     received: Vec<SinkRecord>,
     /// The offsets that are refused once, with the error of their write.
-    refusals: BTreeMap<i64, ConnectError>,
+    rejections: BTreeMap<i64, ConnectError>,
     can_reopen: bool,
     opened: usize,
     connections: usize,
@@ -59,7 +59,7 @@ impl SinkWriter for Connection {
         tokio::time::sleep(millis(1)).await;
         let (mut state, mut result) = (self.0.lock(), Ok(()));
         for record in records {
-            if let Some(error) = state.refusals.remove(&record.offset) {
+            if let Some(error) = state.rejections.remove(&record.offset) {
                 result = Err(error);
             } else {
                 state.received.push(record.clone());
@@ -99,7 +99,7 @@ async fn partial_write_repeats_only_a_record_that_overtook_its_key() {
         (ConnectError::unavailable("closed"), 2),
     ] {
         let (env, queue) = (env_with_backlog(1, "abcbde".chars()), Queue::default());
-        queue.lock().refusals = [(1, error.clone()), (4, error)].into();
+        queue.lock().rejections = [(1, error.clone()), (4, error)].into();
         env.run(env.app("a").sink("backlog", queue.clone())).await;
         assert_eq!(queue.lock().opened, opened);
         env.run(env.app("a").sink("backlog", queue.clone())).await;
@@ -150,7 +150,7 @@ fn broker_with(change: impl FnOnce(&mut Message)) -> Broker {
 #[tokio::test(flavor = "multi_thread")]
 async fn control_headers_are_published_only_if_selected_and_a_dead_letter_keeps_all() {
     let (env, [plain, selected, rejecting]) = (TestEnv::new(), <[Queue; 3]>::default());
-    rejecting.lock().refusals.insert(0, ConnectError::rejected("no"));
+    rejecting.lock().rejections.insert(0, ConnectError::rejected("no"));
     let app = (env.app("a").handlers(support::skip_rejected(Some("dead"))))
         .source("in", broker_with(|_| {}))
         .sink("out", plain.clone())

@@ -51,7 +51,7 @@ async fn a_rebuild_with_a_new_id_and_new_output_topics_counts_the_requests() {
 }
 
 #[tokio::test]
-async fn a_second_application_does_not_answer_the_callers_of_the_first() {
+async fn a_second_application_does_not_reply_to_the_callers_of_the_first() {
     let site = Site::new(1);
     site.write("payments", [("a", 900, ago(2 * DAY))]);
     let _live = site.up(site.first(), service(1)).await;

@@ -1,7 +1,7 @@
 //! Versions of a service: journals, followers and promotions.
 mod following;
 mod promotion;
-mod refusals;
+mod rejections;
 mod tools;
 
 use millstream::{

@@ -78,7 +78,7 @@ async fn a_slow_caller_gets_the_rule_in_force_and_a_fast_one_delays_no_other() {
 }
 
 #[tokio::test]
-async fn a_payment_sees_the_answered_payments_of_its_terminal() {
+async fn a_payment_sees_the_completed_payments_of_its_terminal() {
     let env = site(4);
     let topology = build(true, |builder| {
         let payments = builder.requests::<String, i64>("in", "out");
