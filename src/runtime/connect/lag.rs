@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::runner::Context;
+use super::runner::{Context, PendingRequest, take_response};
 use crate::{
-    cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, RequestId, TopicPartition},
+    cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, TopicPartition},
     error::Result,
     runtime::REQUEST_TIMEOUT,
     task::order::processed_below,
@@ -20,7 +20,7 @@ pub(super) struct LagLimit {
     topic: String,
     max: u64,
     partitions: Vec<TopicPartition>,
-    request: Option<RequestId>,
+    request: Option<PendingRequest>,
     check_at: Duration,
     /// The last known lag, and the time at which it reached that value.
     lag: Option<(u64, Duration)>,
@@ -51,7 +51,7 @@ impl LagLimit {
     }
 
     fn check(&mut self, cx: &mut Context, now: Duration) -> cluster::Result<()> {
-        if let Some(GroupResponse::FetchOffsets(committed)) = cx.response(&mut self.request).transpose()? {
+        if let Some(GroupResponse::FetchOffsets(committed)) = take_response(&mut self.request).transpose()? {
             let bounds = cx
                 .admin
                 .offsets(&self.partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
@@ -67,15 +67,12 @@ impl LagLimit {
                 stalled => (self.lag, self.allows_one_read) = (Some((lag, now)), stalled.is_some()),
             }
         }
-        // Stop waiting after `REQUEST_TIMEOUT`. A response is lost if it arrives while the source's worker is fencing
-        // the previous owner, because this function is not called then.
-        let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_TIMEOUT;
-        if now >= self.check_at && !is_awaited {
+        if now >= self.check_at && self.request.is_none() {
             self.check_at = now + INTERVAL;
             self.partitions = cx
                 .admin
                 .partitions(std::slice::from_ref(&self.topic), REQUEST_TIMEOUT)?;
-            self.request = Some(cx.group.send(GroupRequest::fetch_offsets(self.partitions.clone())));
+            self.request = Some(cx.send(GroupRequest::fetch_offsets(self.partitions.clone())));
         }
         Ok(())
     }

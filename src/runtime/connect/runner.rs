@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{Arc, mpsc},
     time::Duration,
 };
 
@@ -15,8 +15,8 @@ use super::{event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker
 use crate::{
     clock::Now,
     cluster::{
-        self, Admin, Consumer, ConsumerConfig, ErrorClass, GroupClient, GroupResponse, Isolation, Producer, RequestId,
-        TaskId, Waker,
+        self, Admin, Consumer, ConsumerConfig, ErrorClass, GroupClient, GroupRequest, GroupResponse, Isolation,
+        Producer, RequestId, TaskId, Waker,
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
@@ -66,20 +66,37 @@ pub(super) struct Context {
     pub(super) waker: Arc<dyn Waker>,
     pub(super) admin: Box<dyn Admin>,
     /// The client for the sink's consumer group or, for a source, the application's group.
-    pub(super) group: Box<dyn GroupClient>,
-    /// The responses that have arrived for this step.
-    responses: Vec<(RequestId, cluster::Result<GroupResponse>)>,
+    group: Box<dyn GroupClient>,
+    /// The requests in flight. A response waits for its worker, whose step may fail before it looks for one.
+    requests: Vec<(RequestId, mpsc::Sender<cluster::Result<GroupResponse>>)>,
     consumer: Option<Box<dyn Consumer>>,
     /// A producer that is kept for the next dead letter of a sink.
     pub(super) idle_producer: Option<Box<dyn Producer>>,
 }
 
+/// A request to the group coordinator. Dropping it discards the response.
+pub(super) type PendingRequest = mpsc::Receiver<cluster::Result<GroupResponse>>;
+
+/// Returns the response to `request` once it has arrived, and clears the request.
+pub(super) fn take_response(request: &mut Option<PendingRequest>) -> Option<cluster::Result<GroupResponse>> {
+    let response = request.as_ref()?.try_recv().ok()?;
+    *request = None;
+    Some(response)
+}
+
 impl Context {
-    /// Returns the response to `request` once it has arrived, and clears the request.
-    pub(super) fn response(&mut self, request: &mut Option<RequestId>) -> Option<cluster::Result<GroupResponse>> {
-        let index = self.responses.iter().position(|(id, _)| Some(*id) == *request)?;
-        *request = None;
-        Some(self.responses.swap_remove(index).1)
+    pub(super) fn send(&mut self, request: GroupRequest) -> PendingRequest {
+        let (sender, pending) = mpsc::channel();
+        self.requests.push((self.group.send(request), sender));
+        pending
+    }
+
+    fn deliver_responses(&mut self) {
+        while let Some((id, response)) = self.group.poll() {
+            if let Some(index) = self.requests.iter().position(|(request, _)| *request == id) {
+                self.requests.swap_remove(index).1.send(response).ok();
+            }
+        }
     }
 
     pub(super) fn consumer(&mut self) -> Result<&mut dyn Consumer> {
@@ -174,7 +191,7 @@ impl ConnectorRunner {
                 admin: b.cluster.admin(&client_id)?,
                 group: b.cluster.group(&client_id, group, waker.clone())?,
                 client_id,
-                responses: Vec::new(),
+                requests: Vec::new(),
                 consumer: None,
                 idle_producer: None,
             };
@@ -225,8 +242,7 @@ impl ConnectorRunner {
             self.apply_assignment(&owned_parts, now);
         }
         let cx = &mut self.cx;
-        cx.responses.clear();
-        cx.responses.extend(std::iter::from_fn(|| cx.group.poll()));
+        cx.deliver_responses();
         if let Some(Err(error)) = cx.consumer.as_mut().map(|consumer| consumer.serve())
             && error.class == ErrorClass::Fatal
         {

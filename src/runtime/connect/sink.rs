@@ -10,7 +10,7 @@ use super::{
     adapter::AdapterTask,
     rejection::Rejection,
     retry::{Retry, adapter_error, adapter_failure, report},
-    runner::{Context, StepArgs, Worker},
+    runner::{Context, PendingRequest, StepArgs, Worker, take_response},
     sink_flow::{BATCH_RECORDS, FlowControl},
     sink_offset::{SinkOffset, first_group, is_of_another_target, topic_id, with_first_group},
     writers::{self, FromWriter, MAY_LACK_RECORDS, WriterPool},
@@ -18,8 +18,8 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{
-        ErrorClass, Fetched, GroupIdentity, GroupRequest, GroupResponse, Headers, Isolation, OffsetToCommit, RequestId,
-        StartOffset, TopicPartition,
+        ErrorClass, Fetched, GroupIdentity, GroupRequest, GroupResponse, Isolation, OffsetToCommit, StartOffset,
+        TopicPartition,
     },
     connect::{
         ConnectErrorKind, SinkPartition, SinkRecord,
@@ -31,7 +31,10 @@ use crate::{
     log_throttle,
     runtime::{
         Next, REQUEST_TIMEOUT,
-        io::retry::{AttemptResult, Failure, retry_if_missing},
+        io::{
+            retry::{AttemptResult, Failure, retry_if_missing},
+            writer::SourceRecord,
+        },
         shared::connectors::SinkPlan,
     },
 };
@@ -50,7 +53,7 @@ type Writer = AdapterTask<Vec<SinkRecord>, FromWriter>;
 enum Stage {
     Backoff,
     /// Fetches the group's offset.
-    Fetching(Option<RequestId>),
+    Fetching(Option<PendingRequest>),
     /// Waits for the writer to open. The string is the topic ID.
     Opening(Writer, String),
     Publishing(Box<Pipeline>),
@@ -82,7 +85,7 @@ pub(super) struct SinkWorker {
     first_group: Option<String>,
     /// The offset that was last sent in a commit request. `None` if that request failed.
     committed: Option<i64>,
-    commit: Option<RequestId>,
+    commit: Option<PendingRequest>,
     commit_sent_at: Duration,
 }
 
@@ -115,13 +118,11 @@ impl SinkWorker {
             _ if args.is_stopping => self.stage = Stage::Backoff,
             Stage::Backoff if args.now.elapsed < self.retry.next_attempt_at => {}
             Stage::Backoff => {
-                self.stage = Stage::Fetching(Some(
-                    cx.group.send(GroupRequest::fetch_offsets(vec![self.partition.clone()])),
-                ));
+                self.stage = Stage::Fetching(Some(cx.send(GroupRequest::fetch_offsets(vec![self.partition.clone()]))));
                 return Ok(true);
             }
             Stage::Fetching(request) => {
-                if let Some(GroupResponse::FetchOffsets(offsets)) = cx.response(request).transpose()? {
+                if let Some(GroupResponse::FetchOffsets(offsets)) = take_response(request).transpose()? {
                     self.open(cx, offsets.first())?;
                 }
             }
@@ -339,7 +340,7 @@ impl SinkWorker {
     /// Commits the offset if that is due. Returns when to call again, or `None` if the offset is committed.
     fn commit(&mut self, cx: &mut Context, args: StepArgs) -> Result<Option<Duration>> {
         let now = args.now.elapsed;
-        let has_failed = match cx.response(&mut self.commit) {
+        let has_failed = match take_response(&mut self.commit) {
             Some(Err(error)) => {
                 self.committed = None;
                 if error.class == ErrorClass::Fatal {
@@ -368,7 +369,7 @@ impl SinkWorker {
         if self.commit.is_none() && now >= due {
             (self.committed, self.commit_sent_at) = (Some(offset.next), now);
             let offset = offset.to_commit(&self.partition, &self.plan.endpoint.description);
-            self.commit = Some(cx.group.send(GroupRequest::CommitOffsets {
+            self.commit = Some(cx.send(GroupRequest::CommitOffsets {
                 identity: GroupIdentity::non_member(&self.plan.group),
                 offsets: vec![self.first_group.as_deref().into_iter().fold(offset, with_first_group)],
             }));
@@ -423,14 +424,18 @@ impl Pipeline {
 }
 
 fn to_sink_record(record: &RawRecord<'_>) -> SinkRecord {
-    let (decoded, mut headers) = (Headers::new(), Vec::new());
-    record.headers.read_into(&decoded);
-    decoded.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+    let SourceRecord {
+        key,
+        value,
+        timestamp,
+        headers,
+        ..
+    } = SourceRecord::copy_of(0, record);
     SinkRecord {
         offset: record.offset,
-        timestamp: record.timestamp,
-        key: record.key.map(<[u8]>::to_vec),
-        value: record.value.map(<[u8]>::to_vec),
+        timestamp,
+        key,
+        value,
         headers,
     }
 }
