@@ -116,7 +116,9 @@ impl Takeover {
         let is_member = others.iter().any(|id| id.starts_with(&self.own_prefix));
         others.retain(|id| !id.starts_with(&self.own_prefix));
         let predecessors = self.predecessors.get_or_insert_with(|| others.clone());
-        if others.iter().any(|id| !predecessors.contains(id)) {
+        // A restarted predecessor has its old member ID, and may remove this process before a heartbeat reveals that.
+        let is_removed = self.joined && !is_member;
+        if others.iter().any(|id| is_removed || !predecessors.contains(id)) {
             return self.fail(duplicate_name(&self.group_id, &self.name), is_member);
         }
         predecessors.clone_from(&others);
