@@ -112,6 +112,7 @@ impl<'a> Succession<'a> {
             table: topic_offsets().find_map(|m| m.table),
             max_fetched_ms: topic_offsets().filter_map(|m| m.max_fetched_ms).max(),
             last_stamp_ms: topic_offsets().filter_map(|m| m.last_stamp_ms).max(),
+            history_phase: topic_offsets().filter_map(|m| m.history_phase).max(),
             work: UnfinishedWork {
                 held: None,
                 pending: open_stage.map(|open_stage| Pending {

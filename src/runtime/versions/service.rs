@@ -80,6 +80,8 @@ pub struct Origin {
     pub began_ms: i64,
     /// Whether the version had processed records before its journal began.
     pub has_gap: bool,
+    /// Whether a warm start preceded the journal.
+    pub had_warm_start: bool,
     pub partitions: i32,
     /// The version has every record from this time on.
     pub whole_since: i64,

@@ -9,7 +9,7 @@ use crate::{
         startup::session::{Session, count_in},
         versions::service::{Follows, Origin, Service, Version, rejection},
     },
-    task::order::version::journal_topic,
+    task::order::{HistoryPhase, version::journal_topic},
 };
 
 /// What a topic retains.
@@ -59,10 +59,23 @@ pub(super) async fn own_origin(
     Ok(Origin {
         began_ms: session.timer.now().wall_ms,
         has_gap,
+        had_warm_start: had_warm_start(session, topic)?,
         partitions: source.starts.len() as i32,
         whole_since: cut_over.or(source.deleted_before).unwrap_or(source.earliest),
         ..Origin::default()
     })
+}
+
+/// Returns whether the tasks of a source have passed a cut-over, in this application or in the one whose state it takes.
+fn had_warm_start(session: &mut Session<'_>, topic: &str) -> AttemptResult<bool> {
+    let config = session.config;
+    for group in config.move_state_from.iter().chain([&config.application_id]) {
+        let mut offsets = session.committed(group)?.into_values();
+        if offsets.any(|o| *o.partition.topic == *topic && HistoryPhase::of_offset(&o.metadata).is_some()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Makes a new version follow the journals of `leader` from their start.
@@ -118,7 +131,11 @@ async fn inherited_origin(
     }
     // What the live version processed before its journal began comes from the source, which has no history.
     let known = manifest.whole_since.get(topic).copied();
-    let had_history = manifest.history.contains_key(topic) || known.is_some_and(|known| known < before.whole_since);
+    // Once `history_before` is removed, only the offsets tell of a warm start, and not which sources had one.
+    let had_history = match manifest.history.is_empty() {
+        true => before.had_warm_start && known.is_none_or(|known| known < before.whole_since),
+        false => manifest.history.contains_key(topic),
+    };
     let deleted = source.deleted_before.map(|time| time.min(before.began_ms));
     let gap = deleted
         .max(had_history.then_some(before.whole_since))
@@ -136,6 +153,7 @@ async fn inherited_origin(
         is_inherited: true,
         began_ms: before.began_ms,
         has_gap: false,
+        had_warm_start: false,
         partitions,
         whole_since: known.unwrap_or(before.whole_since).max(lost.max(cut_over).unwrap_or(0)),
         lost_before: lost.filter(|_| cut_over.is_none()),
