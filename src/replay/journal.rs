@@ -3,10 +3,13 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::{Input, InputError, Row, RowOrder, plan::invalid};
 use crate::{
-    cluster::{Cluster, Isolation, StartOffset},
-    dsl::{engine::RawRecord, operators::request_headers::DEADLINE, prelude::Headers},
+    cluster::{Cluster, Isolation, StartOffset, TopicPartition},
+    dsl::{engine::RawRecord, operators::request_headers::DEADLINE},
     error::{Error, ErrorKind, Result},
-    runtime::io::scan::{BlockingScan, Ranges},
+    runtime::io::{
+        scan::{BlockingScan, Ranges},
+        writer::SourceRecord,
+    },
     task::order::version::{Entry, EntryKind, journal_topic},
 };
 
@@ -45,11 +48,9 @@ pub struct JournalInput {
 
 /// A row that can move between threads, which `Headers` cannot.
 struct Fetched {
-    place: (i32, i64),
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-    timestamp: i64,
-    headers: Vec<(String, Option<Vec<u8>>)>,
+    record: SourceRecord,
+    offset: i64,
+    clock: Option<i64>,
 }
 
 impl JournalInput {
@@ -98,7 +99,7 @@ impl JournalInput {
         let (topic, fetched) = (self.topic.as_str(), &mut self.fetched);
         let is_complete = self.scan.read(&mut self.unread, TIMEOUT, |partition, batch| {
             for stored in batch.records() {
-                fetched.extend(Fetched::read(topic, partition.partition, stored)?);
+                fetched.extend(Fetched::read(partition, stored)?);
             }
             Ok::<_, Error>(fetched.is_empty())
         })?;
@@ -116,16 +117,9 @@ impl JournalInput {
 
 impl Fetched {
     /// Returns `None` for an entry that the topology has not processed.
-    fn read(topic: &str, partition: i32, stored: RawRecord<'_>) -> Result<Option<Self>> {
-        let Some(Entry { kind, record }) = Entry::read(stored) else {
-            return Err(Error::new(
-                ErrorKind::Processing,
-                "a journal record is corrupt, or from a newer release",
-            )
-            .at(topic, partition)
-            .offset(stored.offset)
-            .advised("upgrade Millstream, and let no other producer write to a journal"));
-        };
+    fn read(journal: &TopicPartition, stored: RawRecord<'_>) -> Result<Option<Self>> {
+        let Entry { kind, clock, record } = Entry::require(journal, stored)?;
+        let (topic, partition) = (&*journal.topic, journal.partition);
         if kind == EntryKind::Gap {
             let end = record.offset;
             tracing::warn!(
@@ -134,19 +128,10 @@ impl Fetched {
                 "the replay lacks records below source offset {end}, which were processed without a journal"
             );
         }
-        if !matches!(kind, EntryKind::Record | EntryKind::History) {
-            return Ok(None);
-        }
-        let (original, mut headers) = (Headers::new(), Vec::new());
-        record.headers.read_into(&original);
-        original.remove(DEADLINE);
-        original.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
-        Ok(Some(Self {
-            place: (partition, stored.offset),
-            key: record.key.map(<[u8]>::to_vec),
-            value: record.value.map(<[u8]>::to_vec),
-            timestamp: record.timestamp,
-            headers,
+        Ok(matches!(kind, EntryKind::Record | EntryKind::History).then(|| Self {
+            record: SourceRecord::copy_of(partition, &record),
+            offset: stored.offset,
+            clock,
         }))
     }
 }
@@ -159,12 +144,12 @@ impl Input for JournalInput {
         if self.fetched.is_empty() {
             self.fetch().map_err(InputError::Fatal)?;
         }
-        let Some(next) = self.fetched.pop_front() else {
+        let Some(Fetched { record, offset, clock }) = self.fetched.pop_front() else {
             return Ok(None);
         };
-        let mut row = Row::new(next.key, next.value, next.timestamp);
-        (row.partition, self.last) = (Some(next.place.0), next.place);
-        for (name, value) in &next.headers {
+        let mut row = Row::new(record.key, record.value, record.timestamp);
+        (row.partition, row.clock, self.last) = (Some(record.partition), clock, (record.partition, offset));
+        for (name, value) in record.headers.iter().filter(|(name, _)| name != DEADLINE) {
             row.headers.add(name, value.as_deref());
         }
         Ok(Some(row))

@@ -18,6 +18,8 @@ pub struct Row<K, V> {
     pub partition: Option<i32>,
     /// The headers.
     pub headers: Headers,
+    /// For a row of a journal that arrived out of order, the time at which the application processed it.
+    pub(super) clock: Option<i64>,
 }
 
 impl<K, V> Row<K, V> {
@@ -29,6 +31,7 @@ impl<K, V> Row<K, V> {
             timestamp,
             partition: None,
             headers: Headers::new(),
+            clock: None,
         }
     }
 }

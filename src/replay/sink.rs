@@ -86,6 +86,7 @@ impl<O: Output> Sink for TypedSink<O> {
                 .value
                 .decode(record.value, &SerdeContext::value(&self.topic, &headers));
             let row = Row {
+                clock: None,
                 key: key.map_err(|e| self.deserialization_error("key", e))?,
                 value: value.map_err(|e| self.deserialization_error("value", e))?,
                 timestamp: record.timestamp,

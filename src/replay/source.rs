@@ -270,7 +270,7 @@ impl Reader {
         }
         Ok(Some(NewRow {
             stamp: match self.order {
-                RowOrder::Arrival => stamps.in_arrival_order(time),
+                RowOrder::Arrival => stamps.in_arrival_order(time.max(row.clock.unwrap_or(time))),
                 _ => stamps.in_time_order(self.time),
             },
             timestamp: row.timestamp,
@@ -312,6 +312,7 @@ struct SerializedRow {
     key: (bool, Vec<u8>),
     value: (bool, Vec<u8>),
     timestamp: i64,
+    clock: Option<i64>,
     partition: i32,
     headers: Headers,
     null_key_partitioner: Option<Sticky>,
@@ -389,7 +390,7 @@ impl<I: Input> RawInput for TypedInput<I> {
                 sticky.next(out.value.1.len(), partitions)
             }
         };
-        (out.timestamp, out.headers) = (row.timestamp, row.headers);
+        (out.timestamp, out.clock, out.headers) = (row.timestamp, row.clock, row.headers);
         Ok(true)
     }
 

@@ -5,7 +5,7 @@ use std::sync::{
 };
 
 use millstream::{
-    replay::MemoryInput,
+    replay::{JournalInput, MemoryInput, MemoryOutput, Replay},
     versions::{Correction, internal::Withheld},
 };
 
@@ -140,6 +140,95 @@ async fn a_journal_that_is_switched_on_later_starts_with_what_the_source_retains
     for card in CARDS {
         assert_eq!(site.pay(card, "1", 1).await, if card == "a" { 9_510 } else { 9_010 });
     }
+}
+
+#[tokio::test]
+async fn a_later_journal_is_incomplete_only_after_a_warm_start() {
+    for has_history in [false, true] {
+        let (site, cut_over) = (Site::new(2), ago(HOUR));
+        let first = if has_history {
+            let app = site
+                .plain("v1")
+                .history("payments", file(&[(900, ago(DAY)), (0, cut_over)]));
+            site.up(
+                app,
+                service_of(Consumed::topic("payments").history_before(cut_over), 30, 1),
+            )
+            .await
+        } else {
+            site.up(site.plain("v1"), service(1)).await
+        };
+        site.pay("a", "1", 5).await;
+        drain(first).await;
+        let _both = (
+            site.up(site.first(), service(1)).await,
+            site.up(site.second(), service(10)).await,
+        );
+        if has_history {
+            assert_says(
+                &site.try_promote(Promotion::of("v2")).await.unwrap_err(),
+                "the journal lacks",
+            );
+        } else {
+            site.promote("v2").await;
+            assert_eq!(site.pay("a", "2", 1).await, 60);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_backdated_record_keeps_its_live_place_in_followers_and_a_replay() {
+    // Each digit of a result is one record, in the order of processing.
+    let digits = || {
+        exact(|builder| {
+            let [payments, labels] = ["payments", "labels"].map(|topic| builder.stream::<String, i64>(topic));
+            let merged = payments.merge(&labels.repartition()).group_by_key();
+            merged
+                .reduce_with(
+                    |digits, digit| digits * 10 + digit,
+                    Materialized::named("digits").caching(false),
+                )
+                .to_stream()
+                .to("decisions");
+        })
+    };
+    let (site, start) = (Site::new(3), ago(HOUR));
+    let process = async |app: &KafkaStreams, topic, digit, time| {
+        site.write(topic, [("a", digit, time)]);
+        app.until_caught_up(TIMEOUT).await.unwrap();
+    };
+    let live = site.up(site.first(), digits()).await;
+    process(&live, "payments", 1, start).await;
+    process(&live, "labels", 2, start - DAY).await;
+    process(&live, "payments", 3, start + 1_000).await;
+    drain(live).await;
+    site.write("labels", [("a", 4, start - 2 * DAY)]);
+    let live = site.up(site.first(), digits()).await;
+    assert_eq!(live.metrics().records_out_of_order, 1);
+    let expected = [1, 12, 123, 1_234];
+    assert_eq!(site.values("decisions", "a"), expected);
+
+    let replayed = MemoryOutput::<String, i64>::new();
+    let mut replay = Replay::new(&digits())
+        .partitions(3)
+        .output("decisions", replayed.clone());
+    for topic in ["payments", "labels"] {
+        replay = replay.input(topic, JournalInput::open(&site.cluster, "v1", topic).unwrap());
+    }
+    replay.run().unwrap();
+    assert_eq!(
+        Vec::from_iter(replayed.take().into_iter().filter_map(|row| row.value)),
+        expected
+    );
+
+    let second = site.up(site.second(), digits()).await;
+    assert_eq!(withheld(&site, "decisions"), expected);
+    site.promote("v2").await;
+    process(&second, "labels", 5, start - DAY).await;
+    let third = site.up(site.follower("v3", "v2"), digits()).await;
+    site.promote("v3").await;
+    process(&third, "payments", 6, start + 2_000).await;
+    assert_eq!(site.values("decisions", "a")[4..], [12_345, 123_456]);
 }
 
 #[tokio::test]

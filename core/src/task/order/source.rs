@@ -8,6 +8,8 @@ use super::{Stamp, milestone::Milestone};
 pub(super) const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for a partition's first timestamp. It ignores the wall clock, because tests often use an unrelated clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
+/// A clock that is further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal.
+const MAX_SKEW_MS: i64 = 1_000;
 
 #[derive(Default)]
 pub(in crate::task) struct Source {
@@ -27,6 +29,11 @@ pub(in crate::task) struct Source {
     pub(super) until: i64,
     /// The promise with which a promotion has stopped the partition.
     pub(super) sealed: Stamp,
+    /// Whether a late record gets a stamp after `complete` instead of overtaking other records. Its place in the order then
+    /// depends only on that stamp, which a journal can store.
+    pub(super) restamps_late_records: bool,
+    /// The stamp time of the last such record, or -1. No later stamp is lower.
+    pub(super) floor: i64,
     /// `(count, last offset)` of the late records since the last warning. A record is late if it is older than
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late_records: (u64, i64),
@@ -59,6 +66,7 @@ impl Source {
             max_fetched_ms: time,
             wall_ms,
             until: i64::MAX,
+            floor: -1,
             ..Self::default()
         }
     }
@@ -66,6 +74,29 @@ impl Source {
     /// Returns the time of the stamp for a record with this timestamp.
     #[inline]
     pub(super) fn observe_timestamp(&mut self, timestamp: i64) -> i64 {
+        let time = self.time_after(timestamp);
+        if self.restamps_late_records && self.is_late(timestamp, time, 0) && self.is_trusted(self.complete.reached) {
+            self.floor = self.floor.max(self.complete.reached + 1);
+        }
+        let time = time.max(self.floor);
+        self.max_fetched_ms = self.max_fetched_ms.max(time);
+        time
+    }
+
+    pub(super) fn is_trusted(&self, clock: i64) -> bool {
+        clock <= self.wall_ms.saturating_add(MAX_SKEW_MS)
+    }
+
+    /// The promise also covers the time that it names, so a record that is the first with that time is late too.
+    #[inline]
+    fn is_late(&self, timestamp: i64, time: i64, slack_ms: i64) -> bool {
+        (0..=time).contains(&timestamp)
+            && time.saturating_add(slack_ms) - i64::from(time > self.time) < self.complete.reached
+    }
+
+    /// Returns the partition's time after a record with this timestamp.
+    #[inline]
+    fn time_after(&self, timestamp: i64) -> i64 {
         // A partition without a time of its own is compared with the rest of the input, once that is known.
         let reference_time = if self.time > 0 {
             self.time
@@ -76,13 +107,11 @@ impl Source {
             ..=0 => timestamp > YEAR_3000_MS,
             time => timestamp.saturating_sub(time.max(self.wall_ms)) > MAX_AHEAD_MS,
         };
-        let time = if is_implausible {
+        if is_implausible {
             self.time
         } else {
             self.time.max(timestamp).max(0)
-        };
-        self.max_fetched_ms = self.max_fetched_ms.max(time);
-        time
+        }
     }
 
     /// Records the timestamp of a record beyond the head.
@@ -100,12 +129,18 @@ impl Source {
 
     #[inline]
     pub(super) fn processed(&mut self, stamp: Stamp, (timestamp, offset): (i64, i64), slack_ms: i64) {
-        // The promise also covers the time that it names, so a record that is the first with that time is late too.
-        let is_new_time = std::mem::replace(&mut self.time, stamp.time()) < self.time;
+        let time = if stamp.time() > self.floor {
+            stamp.time()
+        } else {
+            self.time_after(timestamp)
+        };
+        // A follower keeps the order if it reaches a late record before its own clock has passed the stored stamp.
+        let is_late = self.is_late(timestamp, time, slack_ms)
+            && (self.restamps_late_records || self.floor <= self.complete.reached);
+        self.time = time;
         if timestamp > self.time {
             self.implausible_records = (self.implausible_records.0 + 1, offset);
-        } else if timestamp >= 0 && self.time.saturating_add(slack_ms) - i64::from(is_new_time) < self.complete.reached
-        {
+        } else if is_late {
             self.unreported_late_records += 1;
             let previous_delay_ms = if self.late_records.0 == 0 { 0 } else { self.delay_ms };
             self.delay_ms = previous_delay_ms.max(self.complete.reached - self.time);

@@ -29,6 +29,8 @@ type Place = (i64, Cursor);
 pub(in crate::task) struct Buffered {
     /// The kind of the record's journal entry, and when that was written.
     pub(super) entry: Option<(EntryKind, i64)>,
+    /// See [`Entry::clock`].
+    clock: Option<i64>,
     /// The place after the record, and after the markers and dropped records that follow it.
     pub(super) after: Place,
 }
@@ -187,19 +189,20 @@ impl Input {
         let (is_journal, mut place) = (journal.tapped.is_some(), journal.fetched_to(self.position));
         let (mut before, mut kept, mut buffered) = (place, Vec::new(), Vec::<Buffered>::new());
         for (index, stored) in (0..fetched.len()).map(|n| (n, fetched.get(n))) {
-            let (record, entry) = match &journal.tapped {
+            let (record, entry, clock) = match &journal.tapped {
                 Some(partition) => {
-                    let entry = Entry::read(stored).ok_or_else(|| unreadable(partition, stored.offset))?;
+                    let entry = Entry::require(partition, stored)?;
                     place = pass(place, &stored, &entry);
                     (
                         (!entry.is_marker()).then_some(entry.record),
                         Some((entry.kind, stored.timestamp)),
+                        entry.clock,
                     )
                 }
                 None => {
                     let end = if journal.follows() { place.1.gap_end } else { i64::MAX };
                     place.0 = end.min(stored.offset + 1);
-                    ((stored.offset < end).then_some(stored), None)
+                    ((stored.offset < end).then_some(stored), None, None)
                 }
             };
             let correction = match (record, &journal.corrector) {
@@ -214,7 +217,11 @@ impl Input {
                 *buffered.last_mut().map_or(&mut before, |last| &mut last.after) = place;
             } else {
                 kept.push((index, correction));
-                buffered.push(Buffered { entry, after: place });
+                buffered.push(Buffered {
+                    entry,
+                    clock,
+                    after: place,
+                });
             }
             if journal.has_entries_at(place) != is_journal {
                 break;
@@ -267,6 +274,15 @@ impl Input {
         (self.end, self.absence) = (is_end.then_some(before.0), None);
         // The cursor can move without the offset.
         self.recommit |= !is_end;
+        self.prepare_head();
+    }
+
+    /// A late record gets its stamp from the journal that it is read from, or else a new one.
+    pub(super) fn prepare_head(&mut self) {
+        if let (Some(journal), InputOrder::Source(source)) = (&self.journal, &mut self.order) {
+            let stored = journal.buffered.front().and_then(|head| head.clock);
+            (source.restamps_late_records, source.floor) = (!journal.follows(), source.floor.max(stored.unwrap_or(-1)));
+        }
     }
 }
 
@@ -345,14 +361,4 @@ fn check_failure(error: ClusterError, consumer: &mut dyn Consumer, journal: &Top
     Err(Error::new(ErrorKind::OffsetsLost, message)
         .caused_by(error)
         .advised("retire this version, and start a follower with a new application ID"))
-}
-
-fn unreadable(journal: &TopicPartition, offset: i64) -> Error {
-    Error::new(
-        ErrorKind::TopologyChanged,
-        "a journal record is corrupt, or from a newer release",
-    )
-    .at(journal.topic.clone(), journal.partition)
-    .offset(offset)
-    .advised("upgrade Millstream, and let no other producer write to a journal")
 }

@@ -1,10 +1,16 @@
 //! The names and record formats of a version's topics. Keys and headers are the original ones, and each value ends with a trailer.
-use crate::{dsl::engine::RawRecord, task::metadata::take};
+use crate::{
+    cluster::TopicPartition,
+    dsl::engine::RawRecord,
+    error::{Error, ErrorKind, Result},
+    task::metadata::take,
+};
 
 const JOURNAL_MAGIC: [u8; 3] = [0xf7, b'J', 1];
 const RESULT_MAGIC: [u8; 3] = [0xf7, b'R', 1];
 const NULL_KEY: u8 = 0x80;
 const NULL_VALUE: u8 = 0x40;
+const HAS_CLOCK: u8 = 0x20;
 
 /// Returns the topic in which a version keeps the admitted records of a source topic, each in the partition of its source.
 pub fn journal_topic(application_id: &str, source: &str) -> String {
@@ -41,10 +47,12 @@ pub enum EntryKind {
     Seal = 5,
 }
 
-/// A record of a journal. The trailer is `offset(8) timestamp(8) kind and flags(1) magic(3)`, big-endian.
+/// A record of a journal. The trailer is `[clock(8)] offset(8) timestamp(8) kind and flags(1) magic(3)`, big-endian.
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
     pub kind: EntryKind,
+    /// For a record that arrived out of order, the time of the stamp with which it was processed.
+    pub clock: Option<i64>,
     /// The source record, with its own offset and Kafka timestamp.
     pub record: RawRecord<'a>,
 }
@@ -61,9 +69,13 @@ impl<'a> Entry<'a> {
         } = self.record;
         out.clear();
         out.extend_from_slice(value.unwrap_or_default());
+        if let Some(clock) = self.clock {
+            out.extend_from_slice(&clock.to_be_bytes());
+        }
         out.extend_from_slice(&offset.to_be_bytes());
         out.extend_from_slice(&timestamp.to_be_bytes());
-        out.push(self.kind as u8 | key.map_or(NULL_KEY, |_| 0) | value.map_or(NULL_VALUE, |_| 0));
+        let flags = key.map_or(NULL_KEY, |_| 0) | value.map_or(NULL_VALUE, |_| 0) | self.clock.map_or(0, |_| HAS_CLOCK);
+        out.push(self.kind as u8 | flags);
         out.extend_from_slice(&JOURNAL_MAGIC);
         key.unwrap_or(&b"\xf7millstream\0\0\0\0\0"[..11 + self.kind as usize])
     }
@@ -73,9 +85,16 @@ impl<'a> Entry<'a> {
         use EntryKind::{Gap, History, InHistory, Position, Record, Seal};
         let (value, trailer) = stored.value?.strip_suffix(&JOURNAL_MAGIC)?.split_last_chunk::<17>()?;
         let (rest, flags) = (&mut &trailer[..], trailer[16]);
+        let (value, clock) = match flags & HAS_CLOCK {
+            0 => (value, None),
+            _ => value
+                .split_last_chunk()
+                .map(|(value, clock)| (value, Some(i64::from_be_bytes(*clock))))?,
+        };
         Some(Self {
+            clock,
             kind: *[Record, History, InHistory, Position, Gap, Seal]
-                .get(usize::from(flags & !(NULL_KEY | NULL_VALUE)))?,
+                .get(usize::from(flags & !(NULL_KEY | NULL_VALUE | HAS_CLOCK)))?,
             record: RawRecord {
                 key: stored.key.filter(|_| flags & NULL_KEY == 0),
                 value: (flags & NULL_VALUE == 0).then_some(value),
@@ -83,6 +102,20 @@ impl<'a> Entry<'a> {
                 timestamp: i64::from_be_bytes(take(rest)?),
                 ..stored
             },
+        })
+    }
+
+    /// Like [`read`](Self::read), for a record that must be an entry.
+    #[inline]
+    pub fn require(journal: &TopicPartition, stored: RawRecord<'a>) -> Result<Self> {
+        Self::read(stored).ok_or_else(|| {
+            Error::new(
+                ErrorKind::TopologyChanged,
+                "a journal record is corrupt, or from a newer release",
+            )
+            .at(journal.topic.clone(), journal.partition)
+            .offset(stored.offset)
+            .advised("upgrade Millstream, and let no other producer write to a journal")
         })
     }
 

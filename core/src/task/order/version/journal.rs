@@ -16,6 +16,7 @@ use crate::{
         collector::TargetTopic,
         failure::{at_record, process_error},
         input::Input,
+        order::InputOrder,
     },
 };
 
@@ -124,7 +125,15 @@ impl Journal {
         };
         let written_ms = self.written_ms();
         self.last_entry = Some((offset, written_ms));
-        self.writer.append(partition, &Entry { kind, record }, written_ms)
+        self.writer.append(
+            partition,
+            &Entry {
+                kind,
+                clock: None,
+                record,
+            },
+            written_ms,
+        )
     }
 
     fn mark_gap(&mut self, partition: i32) -> Result<()> {
@@ -167,6 +176,7 @@ pub(in crate::task::order) fn process(input: &mut Input, graph: &TaskGraph, task
     if !processed? {
         return Ok(false);
     }
+    input.prepare_head();
     fail_point("process.record");
     graph
         .punctuate_stream_time()
@@ -198,7 +208,13 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     };
     if let Some(kind) = kind {
         journal.mark_gap(partition)?;
-        journal.writer.append(partition, &Entry { kind, record }, written_ms)?;
+        let clock = match &input.order {
+            InputOrder::Source(source) if source.floor > source.time => Some(source.floor),
+            _ => None,
+        };
+        journal
+            .writer
+            .append(partition, &Entry { kind, clock, record }, written_ms)?;
         journal.last_entry = (kind != EntryKind::History).then_some((offset + 1, written_ms));
     }
     if journal.cursor.next == i64::MAX {

@@ -23,6 +23,8 @@ pub struct VersionMarks {
     pub unwritten_ms: i64,
     /// An upper bound for the clock that this input has ever caused.
     pub clock_ms: i64,
+    /// The time up to which the input has promised to be complete.
+    pub(super) complete_ms: i64,
     /// The source offset up to which the journal is whole, or -1 before the end of a history. It falls behind if a task without a journal commits.
     pub journaled: i64,
     /// The generation at which the version began to follow, or zero if this input has no `cursor`.
@@ -46,11 +48,12 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(in crate::task) fn fields(&mut self) -> [(&'static str, &mut i64); 9] {
+    pub(in crate::task) fn fields(&mut self) -> [(&'static str, &mut i64); 10] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
             ("#v-high", &mut self.clock_ms),
+            ("#v-done", &mut self.complete_ms),
             ("#v-kept", &mut self.journaled),
             ("#v-epoch", &mut self.epoch),
             ("#v-next", &mut self.cursor.next),

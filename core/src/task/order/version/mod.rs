@@ -99,6 +99,7 @@ impl Task {
             .withholding
             .replace(is_silent.then(|| Withholding::new(instruction)));
         for input in &mut self.inputs {
+            let promised = input.metadata().version.complete_ms;
             let InputOrder::Source(source) = &mut input.order else {
                 continue;
             };
@@ -109,12 +110,17 @@ impl Task {
             };
             let topic = self.graph.sources()[input.source.0 as usize].name();
             if input.journal.is_none() {
+                // Other tasks have acted on this promise, so a record is late after a restart too.
+                if promised > 0 && source.is_trusted(promised) {
+                    source.complete.reached = source.complete.reached.max(promised);
+                }
                 let own = journal_topic(&instruction.application_id, topic);
                 input.journal = Some(Box::new(Journal::open(input, own, order.collector.clone())));
             }
             let corrector = order.topology.history_plan().journal.corrections.get(topic);
             input.take_role(instruction, corrector.filter(|_| is_silent).cloned());
             input.stop_if_sealed(&instruction.step);
+            input.prepare_head();
         }
         true
     }
@@ -202,6 +208,7 @@ impl Task {
                 .clock_ms
                 .max(source.max_fetched_ms)
                 .max(source.complete.reached);
+            marks.complete_ms = source.complete.reached.max(0);
             marks.journaled = input
                 .position
                 .filter(|_| journal.gap.is_none())

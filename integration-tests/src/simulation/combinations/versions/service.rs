@@ -19,6 +19,8 @@ enum Path {
 pub(super) struct Service {
     paths: [Path; 2],
     has_requests: bool,
+    /// Whether a second source has records that are dated hours before their arrival.
+    has_late_labels: bool,
     force: Option<InDoubt>,
 }
 
@@ -28,6 +30,7 @@ fn decision(payment: i64, count: i64, version: usize) -> i64 {
 
 impl Service {
     pub(super) fn draw(draw: &mut SeedRng) -> Self {
+        let has_requests = draw.next_below(4) > 0;
         Self {
             paths: [(); 2].map(|()| {
                 pick(
@@ -35,7 +38,8 @@ impl Service {
                     &[Path::Direct, Path::RepartitionedInput, Path::RepartitionedResult],
                 )
             }),
-            has_requests: draw.next_below(4) > 0,
+            has_requests,
+            has_late_labels: has_requests && draw.next_below(3) == 0,
             force: (draw.next_below(5) == 0).then_some(InDoubt::Repeat),
         }
     }
@@ -65,6 +69,9 @@ impl Service {
         if self.has_requests {
             decisions.reply();
         }
+        if self.has_late_labels {
+            builder.stream::<i64, i64>("labels").repartition().to("labelled");
+        }
         builder.build().map_err(|error| error.to_string())
     }
 
@@ -72,8 +79,18 @@ impl Service {
         let mut simulator = super::simulator(seed, draw, self.topology(0)?)
             .topic("payments", 2)
             .topic("verdicts", 2)
-            .topic("decisions", 1);
+            .topic("decisions", 1)
+            .topic("labels", 2)
+            .topic("labelled", 1);
         for n in 0..40 {
+            if self.has_late_labels && n % 3 == 0 {
+                let label = (
+                    n as i64 % 5,
+                    decision(n as i64, 0, 0),
+                    super::ORIGIN + draw.next_below(1_000) as i64,
+                );
+                simulator = simulator.timed_records("labels", I64Serde, I64Serde, [label]);
+            }
             let is_retry = self.has_requests && draw.next_below(3) == 0;
             let payment = if is_retry { draw.next_below(n + 1) } else { n } as i64;
             simulator = match self.has_requests {
@@ -111,13 +128,13 @@ impl Service {
             replies.extend(self.has_requests.then_some(first));
         }
         let compared = (decisions.len() + replies.len()) as u64;
-        for (topic, expected) in [("decisions", decisions.into_values().collect()), ("verdicts", replies)] {
-            let found = Vec::from_iter(
-                run.records(topic)
-                    .iter()
-                    .map(|record| decode_number(record.value.as_deref())),
-            );
-            let [found, expected] = [found, expected].map(|values| comparable(run, values));
+        let values = |topic| Vec::from_iter(run.records(topic).iter().map(|r| decode_number(r.value.as_deref())));
+        for (topic, expected) in [
+            ("decisions", decisions.into_values().collect()),
+            ("verdicts", replies),
+            ("labelled", values("labels")),
+        ] {
+            let [found, expected] = [values(topic), expected].map(|values| comparable(run, values));
             if found != expected {
                 return Err(format!("{topic} has {found:?} instead of {expected:?}"));
             }
