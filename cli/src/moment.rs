@@ -1,6 +1,10 @@
 //! Parses points in time, given as a timestamp or as a duration before now.
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub(crate) fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
+
 /// Parses `2026-01-31T12:00:00Z`, `2026-01-31 12:00:00` (also UTC) or `2h 30m` (ago) into milliseconds since the epoch.
 pub(crate) fn parse_time_ms(text: &str) -> Result<i64, String> {
     let time = match humantime::parse_rfc3339_weak(text) {

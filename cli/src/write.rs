@@ -1,5 +1,5 @@
 //! The `write` command: sends the rows of a file to a topic.
-use std::{path::PathBuf, time::UNIX_EPOCH};
+use std::path::PathBuf;
 
 use clap::Args;
 use millstream::{
@@ -51,7 +51,7 @@ impl Write {
             );
             return Err(Failure::new(Exit::Missing, message));
         }
-        let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        let now = crate::moment::now_ms();
         // Ignore errors, because a principal with the Write ACL may lack the DescribeConfigs ACL.
         let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
         let expires_by_timestamp = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))

@@ -61,7 +61,7 @@ impl Compare {
         terminal: &mut Terminal<'_>,
     ) -> Result<Exit> {
         let registry = read::registry(self.registry.as_deref(), config)?;
-        let (service, until) = (self.roles(cluster)?, range::now_ms());
+        let (service, until) = (self.roles(cluster)?, crate::moment::now_ms());
         let mut sides = Sides::open(cluster, self, &service)?;
         sides.read(terminal, false)?;
         let timeout = Duration::from_secs(self.timeout.into());

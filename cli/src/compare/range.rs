@@ -1,7 +1,7 @@
 //! Finds the range in which both versions must have each result.
 use std::{
     thread,
-    time::{Duration, Instant, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use indicatif::ProgressBar;
@@ -16,11 +16,8 @@ use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
     dead_letters::scan::OffsetRanges,
     failure::Result,
+    moment::now_ms,
 };
-
-pub(super) fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
-}
 
 /// Returns the ranges of those topics that exist. They include open transactions, whose offsets may be visible already.
 pub(super) fn written(admin: &mut ClusterAdmin, topics: &[String]) -> Result<OffsetRanges> {

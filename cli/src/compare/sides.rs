@@ -204,7 +204,7 @@ impl Reader<'_> {
         })?;
         let (retention, now) = (
             self.setting(topic, "retention.ms")?.parse::<i64>().ok(),
-            range::now_ms(),
+            crate::moment::now_ms(),
         );
         let expired = retention.filter(|ms| *ms >= 0).map(|ms| now - ms);
         Ok(heads
