@@ -3,7 +3,6 @@ mod deployment;
 mod expected;
 mod input;
 mod mirror;
-mod release;
 mod upgrade;
 
 use std::{path::Path, time::Duration};

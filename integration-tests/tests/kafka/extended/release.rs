@@ -1,22 +1,16 @@
-//! Builds `payments-app` against an earlier release from the Git history.
+//! Builds a test program against an earlier release from the Git history.
 use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::LazyLock,
 };
 
 use millstream_integration_tests::kafka::cache_dir;
 
-const COMMIT: &str = "3e764761";
-
-/// The path of the old `payments-app`. Without Git history, set `MILLSTREAM_TEST_RELEASED_APP` to a prebuilt program.
-pub(super) static RELEASED_APP: LazyLock<PathBuf> =
-    LazyLock::new(|| env::var_os("MILLSTREAM_TEST_RELEASED_APP").map_or_else(build, PathBuf::from));
-
-fn build() -> PathBuf {
+/// Returns the path of the program. `main` is its source file in `src/bin`.
+pub(super) fn build(commit: &str, main: &str) -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let directory = cache_dir().unwrap().join(format!("release-{COMMIT}"));
+    let directory = cache_dir().unwrap().join(format!("release-{commit}"));
     let (library, app) = (directory.join("millstream"), directory.join("app"));
     for path in [&library, &app] {
         fs::create_dir_all(path).unwrap();
@@ -26,18 +20,18 @@ fn build() -> PathBuf {
     let mut git = Command::new("git");
     run(git
         .current_dir(tests.join(".."))
-        .args(["archive", COMMIT, "-o"])
+        .args(["archive", commit, "-o"])
         .arg(&archive));
     run(Command::new("tar").current_dir(&library).arg("-xf").arg(&archive));
-    let main = tests.join("src/bin/payments-app/main.rs");
+    let main = tests.join("src/bin").join(main);
     let manifest = format!(
         r#"
         [workspace]
         [package]
-        name = "payments-app"
+        name = "released-app"
         edition = "2024"
         [[bin]]
-        name = "payments-app"
+        name = "released-app"
         path = {main:?}
         [dependencies]
         millstream = {{ path = "../millstream", default-features = false, features = ["rocksdb"] }}
@@ -56,12 +50,12 @@ fn build() -> PathBuf {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(&app).env_remove("RUSTC_WORKSPACE_WRAPPER");
     run(cargo.args(["build", "--quiet", "--target-dir", "target"]));
-    app.join("target/debug/payments-app")
+    app.join("target/debug/released-app")
 }
 
 fn run(command: &mut Command) {
     assert!(
         command.status().unwrap().success(),
-        "{command:?} failed; building release {COMMIT} needs the full Git history, or set MILLSTREAM_TEST_RELEASED_APP"
+        "{command:?} failed; building a release needs the full Git history"
     );
 }
