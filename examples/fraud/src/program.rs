@@ -16,6 +16,11 @@ use millstream_examples_common::setup::{CommonArguments, PARTITIONS, StateDir, c
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const NEXT_STEPS: [&str; 3] = [
+    "the web UI: cargo xtask demo -- --http 8080",
+    "a back-test on your own file: cargo xtask demo -- payments.csv",
+    "your own application: docs/getting-started.md",
+];
 
 /// Finds fraud in card payments.
 #[derive(Parser, Debug)]
@@ -137,8 +142,11 @@ fn report(records: u64, summary: &Summary, injected: &InjectedFraud, took: Durat
         injected.profile, injected.burst, injected.elsewhere
     );
     println!("found     {summary}");
-    if let Some(last) = summary.last() {
-        println!("for one   {last}");
+    for alert in summary.examples() {
+        println!("alert     {alert}");
+    }
+    for step in NEXT_STEPS {
+        println!("try next  {step}");
     }
     println!("{records} records, {} alerts, {seconds:.1} seconds", summary.alerts());
 }

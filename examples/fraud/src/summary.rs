@@ -11,7 +11,7 @@ pub struct Summary {
     alerts: BTreeMap<Kind, u64>,
     payments: HashSet<(Kind, u64)>,
     cards: HashSet<String>,
-    last: Option<(String, Alert)>,
+    latest: BTreeMap<Kind, (String, Alert)>,
 }
 
 impl Summary {
@@ -20,7 +20,7 @@ impl Summary {
         *self.alerts.entry(alert.kind).or_default() += 1;
         self.payments.extend(alert.payment.map(|id| (alert.kind, id)));
         self.cards.insert(card.to_owned());
-        self.last = Some((card.to_owned(), alert));
+        self.latest.insert(alert.kind, (card.to_owned(), alert));
     }
 
     /// Returns the number of alerts.
@@ -38,10 +38,12 @@ impl Summary {
         self.payments.iter().filter(|(k, _)| *k == kind).count() as u64
     }
 
-    /// Formats the most recent alert.
-    pub fn last(&self) -> Option<String> {
-        let (card, alert) = self.last.as_ref()?;
-        Some(format!("{card}: score {}, {}", alert.score, alert.reasons.join("; ")))
+    /// Formats the most recent alert of each kind, with its reasons.
+    pub fn examples(&self) -> Vec<String> {
+        self.latest
+            .values()
+            .map(|(card, alert)| format!("{card}: score {}, {}", alert.score, alert.reasons.join("; ")))
+            .collect()
     }
 
     /// Returns whether all injected fraud was detected. Extra alerts are allowed: some ordinary payments are suspicious
@@ -78,6 +80,15 @@ mod tests {
             reasons: vec!["why".to_owned()],
             payment: Some(payment),
         }
+    }
+
+    #[test]
+    fn the_examples_are_the_latest_alert_of_each_kind() {
+        let mut summary = Summary::default();
+        summary.add("a", alert(Kind::Burst, 1));
+        summary.add("b", alert(Kind::Profile, 2));
+        summary.add("c", alert(Kind::Burst, 3));
+        assert_eq!(summary.examples(), ["b: score 80, why", "c: score 80, why"]);
     }
 
     #[test]

@@ -99,6 +99,7 @@ fn generated_demo_prints_one_progress_line_and_rejects_zeros() {
     }
     let (code, text) = run(demo, &["--payments", "300", "--cards", "100"]);
     assert_eq!(code, Some(0), "{text}");
+    assert!(text.contains("\ntry next  "), "{text}");
     assert!(
         text.lines().nth(1).is_some_and(|line| line.starts_with("records ")),
         "{text}"
