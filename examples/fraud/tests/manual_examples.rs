@@ -1,6 +1,7 @@
 //! Tests the code that `README.md` and `docs/fraud.md` quote. Those pages must be updated together with this file.
 use std::path::Path;
 
+use millstream::cluster::{Cluster, TopicInfo};
 use millstream::{prelude::*, replay::Replay};
 use millstream_files::{FileInput, FileOutput};
 use serde::{Deserialize, Serialize};
@@ -46,16 +47,104 @@ fn back_test(payments: &Path, decisions: &Path) -> Result<(), BoxError> {
     Ok(())
 }
 
-async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64, limit: i64) -> Result<KafkaStreams, BoxError> {
-    let topology = topology(Consumed::topic("payments").history_before(cut_over_ms), limit)?;
-    let app = KafkaStreams::builder("fraud")
-        .commit_when_idle(true)
+fn create_topics(cluster: &impl Cluster) -> Result<(), BoxError> {
+    let decisions = TopicInfo {
+        name: "decisions".to_owned(),
+        partitions: 3,
+        configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
+        ..TopicInfo::default()
+    };
+    cluster.admin("setup")?.create_topics(&[decisions], seconds(30))?;
+    cluster.create_request_topics(&["payments"], 3)?;
+    Ok(cluster.create_topics(&["verdicts"], 3)?)
+}
+
+fn version(id: &str, data: &Path) -> KafkaStreamsBuilder {
+    KafkaStreams::builder(id)
+        .journal(days(35))
+        .commit_when_idle(true) // faster replies
         .state_dir(data.join("state"))
+}
+
+async fn start(
+    cluster: impl Cluster + 'static,
+    data: &Path,
+    cut_over_ms: i64,
+    limit: i64,
+) -> Result<KafkaStreams, BoxError> {
+    let topology = topology(Consumed::topic("payments").history_before(cut_over_ms), limit)?;
+    let app = version("fraud-1", data)
         .history("payments", history(&data.join("payments.csv")))
         .start_on(cluster, topology)
         .await?;
     app.until_ready(minutes(10)).await?;
     Ok(app)
+}
+
+async fn follow(cluster: impl Cluster + 'static, data: &Path, limit: i64) -> Result<KafkaStreams, BoxError> {
+    let topology = topology(Consumed::topic("payments"), limit)?;
+    let app = version("fraud-2", data).follow("fraud-1");
+    Ok(app.start_on(cluster, topology).await?)
+}
+
+#[cfg(feature = "http")]
+mod program {
+    #![allow(dead_code, reason = "it needs a broker, so it is only compiled")]
+    use super::*;
+
+    #[tokio::main]
+    async fn main() -> Result<(), BoxError> {
+        let (command, data) = (std::env::args().nth(1).unwrap_or_default(), Path::new("."));
+        if command == "back-test" {
+            return back_test(Path::new("payments.csv"), Path::new("decisions.csv"));
+        }
+        let cluster = KafkaCluster::connect("localhost:9092", &[])?;
+        let (app, port) = match command.as_str() {
+            "topics" => return create_topics(&cluster),
+            "v1" => {
+                let cut_over_ms = std::fs::read_to_string("cut-over")?.trim().parse()?;
+                (start(cluster.clone(), data, cut_over_ms, 100_000).await?, 8081)
+            }
+            "v2" => (follow(cluster.clone(), data, 120_000).await?, 8082),
+            _ => return Err("expected back-test, topics, v1 or v2".into()),
+        };
+        let client = cluster.requester::<String, Payment, Decision>("payments", "verdicts")?;
+        let http = millstream::http::HttpService::new(app.handle()).requests(client);
+        tokio::select! {
+            result = http.serve(port) => result?,
+            result = app.until_stopped() => result?,
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promoted_version_knows_the_file_and_the_requests_and_can_be_rolled_back() -> Result<(), BoxError> {
+    use millstream::versions::Promotion;
+
+    let (cluster, folder) = (MemoryCluster::new(), tempfile::tempdir()?);
+    let cut_over_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 1_000;
+    let rows = format!("card,time,cents\nann,{},90000\n", cut_over_ms - 86_400_000);
+    std::fs::write(folder.path().join("payments.csv"), rows)?;
+    create_topics(&cluster)?;
+    let old = start(cluster.clone(), folder.path(), cut_over_ms, 100_000).await?;
+    let client = cluster.requester::<String, Payment, Decision>("payments", "verdicts")?;
+    let pay = |id: &str, cents| client.request("ann", Payment { cents }).id(id).timeout(seconds(30));
+    let fields = |decision: Decision| (decision.approved, decision.cents_30d);
+    assert_eq!(fields(pay("p1", 8_000).await?), (true, 98_000));
+    assert_eq!(fields(pay("p2", 8_000).await?), (false, 106_000));
+
+    let new = follow(cluster.clone(), folder.path(), 120_000).await?;
+    new.until_caught_up(minutes(1)).await?;
+    Promotion::of("fraud-2").run(&cluster)?;
+    assert_eq!(fields(pay("p3", 8_000).await?), (true, 114_000));
+    assert_eq!(fields(pay("p2", 8_000).await?), (false, 106_000));
+
+    old.until_caught_up(minutes(1)).await?;
+    Promotion::of("fraud-1").run(&cluster)?;
+    assert_eq!(fields(pay("p4", 1).await?), (false, 114_001));
+    new.close(CloseOptions::default()).await?;
+    Ok(old.close(CloseOptions::default()).await?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,8 +230,8 @@ fn the_pages_quote_this_file() {
         (include_str!("../../../docs/fraud.md"), "```rust\n", "```"),
         (
             include_str!("../../../README.md"),
-            "~~~rust\nuse millstream::prelude::*;\n",
-            "~~~",
+            "```rust,no_run\nuse millstream::prelude::*;\n",
+            "#[tokio::main]",
         ),
     ] {
         let blocks = page.split(start).skip(1).filter_map(|rest| rest.split(end).next());

@@ -9,6 +9,12 @@
 //! [`recommend`] learns which items are [`NEIGHBOURS`], and gives each click a list. The key of a click is its *visit*:
 //! a session or a person. With `--http 8080`, any instance returns the latest list of a visit at
 //! `http://127.0.0.1:8080/tables/lists/person-00007`. Given a file of clicks, the program back-tests the lists.
+//!
+//! The back-test keeps the file in memory. It skips and counts rows without a visit or an item; any other bad row ends
+//! the run. A visit expires after 30 days without a click, and a pair after 365 days, also in the back-test.
+//!
+//! With `--at-least-once`, or on the state of an earlier release, the program runs a topology that learns only when a
+//! session has ended.
 mod algorithm;
 mod back_test;
 mod click_file;

@@ -1,4 +1,4 @@
-//! The recommender on a file of clicks: its back-test, and the warm start and the queries of `docs/recommendations.md`.
+//! The recommender on a file of clicks: its back-test, and the program of `docs/recommendations.md`.
 use std::{path::Path, process::Command};
 
 use millstream::prelude::*;
@@ -81,32 +81,49 @@ fn the_chapter_quotes_tested_code() {
     let is_quoted = blocks
         .filter_map(|rest| rest.split("```").next())
         .map(|block| source.contains(&words(block)));
-    assert_eq!(Vec::from_iter(is_quoted), [true; 3]);
+    assert_eq!(Vec::from_iter(is_quoted), [true; 4]);
 }
 
 #[cfg(feature = "http")]
 mod chapter {
-    use millstream_examples::recommendations::{ALL, Counts, List, NEIGHBOURS, SEEN, Seen, TRENDING};
+    use std::{path::Path, time::Duration};
+
+    use millstream::{cluster::Cluster, prelude::*};
+    use millstream_examples::recommendations::{
+        ALL, CLICKS, Click, Counts, List, NEIGHBOURS, Options, SEEN, Seen, TRENDING, recommend,
+    };
     use millstream_files::FileInput;
 
-    use super::*;
-
-    async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64) -> Result<KafkaStreams, BoxError> {
+    fn topology(clicks: Consumed<String, Click>, options: Options) -> Result<Topology, BuildError> {
         let builder = StreamsBuilder::exact();
-        let clicks = builder.stream(Consumed::topic(CLICKS).history_before(cut_over_ms));
-        recommend(&builder, &clicks, Options::default(), |_| true).to("lists");
+        recommend(&builder, &builder.stream(clicks), options, |_| true).to("lists");
+        builder.build()
+    }
 
-        let file = FileInput::<Click>::open(data.join("clicks.csv"));
-        let app = KafkaStreams::builder("shop")
+    fn version(id: &str, data: &Path) -> KafkaStreamsBuilder {
+        KafkaStreams::builder(id)
+            .journal(Duration::MAX)
             .state_dir(data.join("state"))
+    }
+
+    async fn start(cluster: impl Cluster + 'static, data: &Path, cut_over_ms: i64) -> Result<KafkaStreams, BoxError> {
+        let clicks = Consumed::topic(CLICKS).history_before(cut_over_ms);
+        let file = FileInput::<Click>::open(data.join("clicks.csv"));
+        let app = version("lists-1", data)
             .history(CLICKS, file.key_column("session").time_column("time").sort())
-            .start_on(cluster, builder.build()?)
+            .start_on(cluster, topology(clicks, Options::default())?)
             .await?;
         app.until_ready(minutes(10)).await?;
         Ok(app)
     }
 
-    async fn list_of(app: &millstream::StreamsHandle, visit: &str) -> Result<List, BoxError> {
+    async fn follow(cluster: impl Cluster + 'static, data: &Path, options: Options) -> Result<KafkaStreams, BoxError> {
+        let topology = topology(Consumed::topic(CLICKS), options)?;
+        let app = version("lists-2", data).follow("lists-1");
+        Ok(app.start_on(cluster, topology).await?)
+    }
+
+    async fn list_of(app: &StreamsHandle, visit: &str, options: Options) -> Result<List, BoxError> {
         let seen = app.remote(&app.store::<String, Seen>(SEEN)?)?.with_standbys();
         let trending = app.remote(&app.store::<String, Counts>(TRENDING)?)?.with_standbys();
         let neighbours = app.remote(&app.store::<String, Counts>(NEIGHBOURS)?)?.with_standbys();
@@ -114,20 +131,73 @@ mod chapter {
         let (seen, trending) = tokio::try_join!(seen.lookup(visit), trending.lookup(ALL))?;
         let visit = seen.value.unwrap_or_default().with_trending(&[trending.value]);
         let rows = neighbours.get_many(&visit.seeds()).await?;
-        Ok(visit.rank(&rows, Options::default()).list)
+        Ok(visit.rank(&rows, options).list)
+    }
+
+    mod program {
+        #![allow(dead_code, clippy::print_stdout, reason = "a program that needs a broker")]
+        use super::*;
+
+        #[tokio::main]
+        async fn main() -> Result<(), BoxError> {
+            let cluster = KafkaCluster::connect("localhost:9092", &[])?;
+            cluster.create_topics(&[CLICKS, "lists"], 3)?;
+            let mut options = Options::default();
+            let app = if std::env::args().any(|argument| argument == "v2") {
+                options.revisits = true;
+                follow(cluster, Path::new("."), options).await?
+            } else {
+                let cut_over_ms = std::fs::read_to_string("cut-over")?.trim().parse()?;
+                start(cluster, Path::new("."), cut_over_ms).await?
+            };
+            println!("Enter a visit, or Ctrl-D to stop.");
+            for visit in std::io::stdin().lines() {
+                println!("{:?}", list_of(&app.handle(), &visit?, options).await);
+            }
+            Ok(app.close(CloseOptions::default()).await?)
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_promoted_version_knows_the_file_and_the_live_clicks() -> Result<(), BoxError> {
+        let (cluster, data) = (MemoryCluster::new(), tempfile::tempdir()?);
+        cluster.create_topics(&[CLICKS, "lists"], 2)?;
+        let time = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 60_000;
+        let rows = format!("session,item,time\na,tea,{time}\na,jam,{time}\n");
+        std::fs::write(data.path().join("clicks.csv"), rows)?;
+        let old = start(cluster.clone(), data.path(), time + 1_000).await?;
+        let clicks = ["bread", "tea"].map(|item| ("b", Click { item: item.to_owned() }));
+        cluster.write(CLICKS, StringSerde, json::<Click>(), clicks)?;
+        old.until_caught_up(minutes(1)).await?;
+
+        let options = Options {
+            revisits: true,
+            ..Options::default()
+        };
+        let new = follow(cluster.clone(), data.path(), options).await?;
+        new.until_caught_up(minutes(1)).await?;
+        millstream::versions::Promotion::of("lists-2").run(&cluster)?;
+        new.until_caught_up(minutes(1)).await?;
+        let entries = list_of(&new.handle(), "b", options).await?.entries;
+        assert_eq!(
+            Vec::from_iter(entries.into_iter().map(|entry| entry.item)),
+            ["bread", "jam"]
+        );
+        old.close(CloseOptions::default()).await?;
+        Ok(new.close(CloseOptions::default()).await?)
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_warm_start_serves_known_and_unknown_visits() -> Result<(), BoxError> {
         let (cluster, data) = (MemoryCluster::new(), tempfile::tempdir()?);
         cluster.create_topics(&[CLICKS, "lists"], 2)?;
-        let rows = FILE
+        let rows = super::FILE
             .replace("SessionId,Product ID,event_", "session,item,")
             .replace("c,,", "e,10,");
         std::fs::write(data.path().join("clicks.csv"), rows)?;
         let app = start(cluster, data.path(), 1_700_000_009_000).await?;
         for (visit, items) in [("d", "9 7"), ("c", "5 10 9"), ("unknown", "5 10 7 9")] {
-            let entries = list_of(&app.handle(), visit).await?.entries;
+            let entries = list_of(&app.handle(), visit, Options::default()).await?.entries;
             assert_eq!(
                 Vec::from_iter(entries.into_iter().map(|entry| entry.item)).join(" "),
                 items

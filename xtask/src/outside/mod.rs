@@ -14,7 +14,7 @@ const PAGE: &str = "docs/getting-started.md";
 /// The path of the clone in the tutorial.
 const CLONE: &str = "../millstream";
 /// A line that the README's program prints.
-const README_OUTPUT: &str = "3 no";
+const README_OUTPUT: &str = "stolen: 3 small payments";
 const CLI: &str = "millstream-cli";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
