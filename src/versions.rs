@@ -18,6 +18,18 @@ pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
 
 /// Makes a follower the live version. The version that was live then follows it, so a rollback is another promotion.
 ///
+/// The follower may lag by at most 5 s plus `max_delay`. Both versions pause, agree on a time, and process all input
+/// and due work up to it. The pause lasts a few commits, up to `max_delay`, and the time to write these differences:
+///
+/// - Stored replies are copied to the new version where its own differ. The retry of a request that a correction has
+///   dropped counts as a new request.
+/// - Output tables get the rows of the new version, and tombstones for the keys that it lacks. Rows that are older than
+///   the journal stay unchanged. So do tables that `to_dynamic` or a skipped async call writes.
+///
+/// For that, one instance holds two copies of each reply and request ID in memory, and three of each row. Wall-clock
+/// timers and punctuations can fire in both versions or in neither. The old version is retired if it cannot follow,
+/// because it has a store after an async call without `with_history`.
+///
 /// ```no_run
 /// use millstream::{prelude::*, versions::Promotion};
 ///

@@ -24,6 +24,89 @@ pub enum ProcessingGuarantee {
 
 /// Controls whether a changed topology may resume where the previous version stopped. Start-up compares the stores,
 /// their settings and the internal topics with those of the previous version.
+///
+/// The manual's chapter on deploying changes has the common verdicts. A change that affects no data, such as one to an
+/// empty store, is accepted once the previous version has stopped.
+///
+/// # Further verdicts
+///
+/// These changes are compatible: the processing guarantee, the time limit of `suppress`, and the grace period of a
+/// stream-table join. So is the removal of `history_before`, unless the warm start is incomplete or a table would lose
+/// its changelog. These are rejected:
+///
+/// - The advance or gap of a window, a join window, an emit strategy, the score type of a ranking, and the half-life or
+///   horizon of `top_values`.
+/// - A shorter grace period or time limit for held results that reach a window, join, `suppress`, timer or TTL. Call
+///   `finish` in the previous version. A longer one is accepted once all instances have stopped.
+/// - With ordering, any change of how long results are held before a repartition topic, while instances run or
+///   repartition topics have unprocessed records. Let the application catch up, and stop it.
+/// - The removal of final results, `suppress`, an outer join or a join with a grace period that has unemitted results.
+///   Stop the input and call `finish`, or delete the changelog.
+/// - A repartition topic that is added before a store whose keys it would move. Give it the previous partition count
+///   and partitioner.
+///
+/// `finish` closes the windows of every operator. Further records are late until event time has advanced by the longest
+/// window and its grace period, and by the difference if the new grace period is shorter.
+///
+/// # A changed grace period
+///
+/// With a longer one, closed windows stay closed, and a join does not match a record that had expired. With a shorter
+/// grace period or retention, results that are now final are emitted before further input. The task may first restore
+/// its store again. Tasks switch at different event times, so their held results can interleave differently in a
+/// repartition topic.
+///
+/// A longer value extends the retention of the changelog. A shorter one leaves it unchanged in a classic group. In a
+/// streams group it does so while tasks hold final results, and a warning names the value to set later.
+///
+/// # An operator added to a table
+///
+/// Before a task takes input, it sends each row of the table to a new aggregation, `top_n`, join, or filter or map with
+/// a store. The instance is `Rebalancing` until then. A windowed table sends the windows that it retains, without
+/// repeating final results. A new `to_stream` or `suppress` gets only later updates. The first store of a topic's table
+/// is restored from that topic; for `top_n`, request one with `table_with`. These cases are rejected:
+///
+/// - Any other table without an earlier store, such as that of `to_table`.
+/// - An aggregation under at-least-once. Use exactly-once until the new version has caught up.
+/// - A second aggregation on a named `group_by`. Give it its own `group_by`.
+/// - An operator after a `suppress` with a time limit that holds updates. Add it before `suppress`.
+///
+/// For a table without a changelog or with a topic pattern, a task reports the error, so other tasks may have run. An
+/// operator is identified by its store or name, so a renamed one is filled again. The manifest does not list a
+/// table-table join without a store. After a tool or Kafka Streams has committed the offsets, run the unchanged
+/// topology once before you add an operator.
+///
+/// # A changed function of a table
+///
+/// A lookup in a table without a store uses the current function. To retract what it has emitted, an exact topology
+/// adds these stores:
+///
+/// - `NAME-emitted` has the group and value of each row of a `group_by`. It is named after the `Grouped`, or else the
+///   store of the first aggregation.
+/// - `NAME-subscription-store-emitted` has the foreign keys of a foreign-key join.
+/// - `TABLE-filter-emitted` and `TABLE-join-emitted` have the keys that a filter or join without a store has emitted,
+///   where those are needed. `TABLE` is the nearest store upstream. Further ones are numbered, so name them with
+///   `Materialized::operator` before you reorder them.
+///
+/// # Groups
+///
+/// A streams group accepts only the topology that it was created with. A changed one waits up to `startup_timeout` for
+/// the group to be empty, and recreates it with the same offsets, which needs additional ACLs. Use `remain_in_group`
+/// before such a change only in a streams group whose instances are named and all restart together. Stop the old
+/// processes first: one that rejoins during the replacement finds no offsets. If it is stateful it stops with
+/// `OffsetsLost`, and otherwise it applies its reset policy.
+///
+/// Two versions can share a classic group if each sub-topology number has the same source, repartition and changelog
+/// topics. The stores of Kafka Streams members cannot be compared. Under either protocol, a store without a changelog
+/// does not follow its task if the sub-topology is renumbered.
+///
+/// # The manifest
+///
+/// - If ACLs or a broker policy deny access to its topic, the instance warns and runs. An exact topology needs the
+///   ACLs.
+/// - If the topic is unavailable, `start` fails after `startup_timeout`. If the first manifest is not written within 10
+///   s, the tasks of a new application wait, and an application that has processed input warns and runs.
+/// - If it is corrupt or has a newer format, `start` fails. Delete the topic, and start the topology that ran last.
+/// - If two versions start together, the first manifest counts, and the other version is compared with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TopologyChanges {
@@ -35,6 +118,7 @@ pub enum TopologyChanges {
     #[default]
     WhenNothingIsLost,
     /// Allows changes even if they abandon state or records. Without this setting, the error lists what would be lost.
+    /// Use it for one deployment only. Rows that cannot move after a change of their key encoding are still rejected.
     Always,
 }
 
@@ -302,6 +386,17 @@ impl StreamsConfig {
     /// Recovers from a record with a timestamp in the future. When a task is opened and its stream time is more than a
     /// minute ahead of the wall clock, its stream time is reset to `timestamp_ms` (since the epoch), and its future
     /// windows are deleted. A task applies each value of this setting only once. Default: none.
+    ///
+    /// Set `Consumed::max_ahead` first. Each affected task logs `stream time was rewound`, and sets back its operators
+    /// and all window and session stores. Remove the setting with the next deployment; with ordering, only after the
+    /// bad time has passed. It does not undo the effects of the jump:
+    ///
+    /// - Dropped records stay dropped. If you kept them with `late`, write them to the input again.
+    /// - Windows that the jump closed reopen, empty if they had expired, and are emitted again.
+    /// - A join or `suppress` keeps the bad record, and emits it when its time comes.
+    /// - Versioned stores are not rewound, and need a rebuild.
+    /// - If the timestamp was less than a day ahead, ordered repartition passes records in arrival order until that
+    ///   time comes. A backlog can then be dropped as late. Only a rebuild avoids this.
     pub fn rewind_stream_time(mut self, timestamp_ms: i64) -> Self {
         self.rewind_stream_time = Some(timestamp_ms);
         self
@@ -311,6 +406,49 @@ impl StreamsConfig {
     /// first start copies that application's state and offsets without changing them, in time proportional to its
     /// changelogs. Later starts ignore the setting. If the state cannot be moved, start-up fails with
     /// `TopologyChanged`. Default: none.
+    ///
+    /// The move reads the old changelogs twice and the new ones once, and logs `moving state`. Allow for that time in a
+    /// start-up probe. It needs no disk, but the ACL for transactional IDs, and `READ` on the old groups and internal
+    /// topics. It verifies the count and a checksum of the rows, or of a sample above 900,000 rows per store. If that
+    /// fails, or the old application runs during the move, start again under another unused ID.
+    ///
+    /// Rows move by their record key, which must also be the key of a processor's store. `top_n` is computed again,
+    /// with the ranked rows of one old partition in memory. Replies and the IDs of `deduplicate` are copied to every
+    /// partition that their key can reach. Sinks keep their offsets. Global stores, stores without a changelog, and
+    /// topic settings from outside the topology are not copied. Async call IDs change with the application ID. A
+    /// `Writer` keeps its partition count, so create a new one; a `Requester` refreshes it every second.
+    ///
+    /// If requests wait in their old partitions, all unprocessed requests are written to the topic again, in order and
+    /// with the same IDs. A new request can overtake them. This needs `WRITE` on the topic, an ID in each record, and
+    /// at most 256 MiB of them. Otherwise start the old application with `Consumed::repartition()`.
+    ///
+    /// # Conditions
+    ///
+    /// Start-up checks these before it writes anything:
+    ///
+    /// - The old group is empty, and the new ID has never run.
+    /// - The old application has no unprocessed or held records, due results or unfinished migration.
+    /// - Its manifest has the same stores and settings. Otherwise deploy this topology under the old ID first.
+    /// - Its offsets have neither expired nor been set by a tool, and no log was recreated or truncated.
+    /// - No topic has fewer partitions, and the inputs of a growing sub-topology have one count.
+    /// - A growing topic uses Kafka's default partitioner, which librdkafka does not, and the topology's key encoding.
+    ///   A single old partition cannot show that. If it has requests, a processor's store or keys with several
+    ///   encodings, check that stored keys equal record keys, and set `TopologyChanges::Always`.
+    /// - Each persistent store has a changelog. `TopologyChanges::Always` accepts the loss of the others.
+    /// - No table is restored from its source topic, and no source has a topic pattern.
+    /// - No changelog of a stream join still has a move after a changed key encoding. Wait for its retention.
+    /// - A warm start is complete, and the new topology has no `history_before`.
+    /// - The application has no external sources. Run them in an application of their own.
+    ///
+    /// The new partition count must be a multiple of the old one in these cases:
+    ///
+    /// - The clocks of the old tasks differ, and held results or timers feed another time-dependent operator in the
+    ///   same task, as with an outer join before a window.
+    /// - They differ by more than the history that a versioned table keeps beyond the grace period of its join.
+    /// - Final window results have keys that are stored in another form than they are partitioned by, or about 100 old
+    ///   tasks feed one new task.
+    /// - The partitions of a rolling store have seen different versions of the features.
+    /// - An LRU store would overflow, or a changelog still has the marker of `rewind_stream_time`.
     pub fn move_state_from(mut self, application_id: impl Into<String>) -> Self {
         self.move_state_from = Some(application_id.into());
         self
@@ -327,6 +465,15 @@ impl StreamsConfig {
     /// Keeps the admitted input in Kafka for this long, so that another version can [`follow`](Self::follow) this one.
     /// Tables keep their last row of each key beyond that, and `Duration::MAX` keeps everything. It needs
     /// `StreamsBuilder::exact`, and at least one hour. Default: no journal.
+    ///
+    /// A record keeps its key, value, headers and timestamp. Its retention counts from when any version first processed
+    /// it. Brokers delete whole segments, up to a day later. Rejected requests and records without a valid time are
+    /// left out.
+    ///
+    /// Once an application has a journal, it does not start without this setting. While you roll it out, an instance
+    /// without it stops at a task that has had it. To stop using versions, retire the followers, stop the live version
+    /// and delete its topic `APP-millstream-versions`. Unless it was the first version, its sources and sinks then lose
+    /// their progress.
     pub fn journal(mut self, retention: Duration) -> Self {
         self.journal = Some(retention);
         self
@@ -335,6 +482,13 @@ impl StreamsConfig {
     /// Makes a new application a follower of the live version `application_id`. It builds its state from that version's
     /// [`journal`](Self::journal), and writes no output until it is [promoted](crate::versions::Promotion). Only the
     /// first start uses the setting, because roles are stored in Kafka. It needs a journal of its own. Default: none.
+    ///
+    /// Stores, timers, processors, `peek` and queries run as usual. Output, replies and dead letters go to
+    /// `APP-millstream-results`, which keeps them for at most a week. `for_each`, sinks and the live version's sources
+    /// do not run. Sources and sinks keep their progress under the first version's ID.
+    ///
+    /// A follower stops at a request or a misplaced key that it would reject, but that the live version has admitted.
+    /// Input from before the journal began comes from the source topic, including requests that missed their deadline.
     pub fn follow(mut self, application_id: impl Into<String>) -> Self {
         self.follow = Some(application_id.into());
         self

@@ -53,6 +53,10 @@ impl KafkaStreamsBuilder {
     /// Finds out what [`start`](Self::start) would do, without writing to the cluster or opening the state directory.
     /// The application may be running. Serdes run as in a start, so one for a schema registry may register its schema.
     ///
+    /// Use the settings and credentials of the deployment. The verdict can change while the application runs, because
+    /// it depends on unprocessed records and pending results. A dry run does not check the ACLs for writing, history
+    /// files, local rows without a changelog, or rows whose keys become equal.
+    ///
     /// # Errors
     /// Fails as `start` does if the settings, the source topics or the adapters are invalid, or the cluster cannot be
     /// read. A rejected change is no error: see [`DeploymentPlan::rejections`].
