@@ -172,6 +172,9 @@ impl Simulator {
     ///
     /// Start-up checks the change as it does on a real cluster, and a rejection is a [`Failure`] with its error. Call
     /// this once for each version, in order of time and within [`lasting`](Self::lasting).
+    ///
+    /// Input arrives over that period, so the seed decides what is pending unless you set `written_at`. The final
+    /// comparison of stores with their changelogs is omitted if the versions have different stores.
     #[must_use]
     pub fn deploy(self, at: Duration, topology: Topology) -> Self {
         let config = self.plan.config.clone();

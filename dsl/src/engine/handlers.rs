@@ -201,6 +201,15 @@ log_handlers!(
 );
 
 /// The error handlers of an application. By default they all fail, as in Kafka Streams.
+///
+/// The content of a dead letter depends on what failed:
+///
+/// - **An input record, or an update that leaves a cache or a buffer.** The key, value, topic, partition and offset of
+///   the source record. A buffer keeps the value only in memory.
+/// - **A timer, an expired row, a final window or an unmatched join record.** Its own key and timestamp and the task's
+///   partition, without a value, topic or offset.
+/// - **A record of a global table.** Unless the source has its own topic, each instance writes one whenever it reads
+///   the record, outside any transaction. If that fails, it logs a warning.
 #[derive(Clone)]
 pub struct Handlers {
     /// Handles deserialization errors.

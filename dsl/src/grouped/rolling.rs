@@ -180,6 +180,10 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// however late they are within the longest horizon. The grace period and the tiles are those of the operator.
     /// The name of `features` identifies the stream and its repartition topic. Columns have the operator's name.
     ///
+    /// A record that is older than the longest horizon plus the grace period is counted as dropped. Aggregations need
+    /// different names across all streams. One that moves here from a merged stream keeps its state under the same
+    /// name.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
@@ -210,6 +214,8 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
 
     /// Deletes all state of a key for each record of a co-partitioned stream, whatever its value and time. The result of
     /// that record is `None`, which is a tombstone in a topic or a sink. Later records of the key start from nothing.
+    ///
+    /// If tombstones share the topic of the records, read its values as an `Option` and filter it into two streams.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -174,6 +174,10 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// count as dropped. `name` is the name of the new operator, so the generated names of other operators stay the
     /// same. `build()` fails if no such aggregation follows.
     ///
+    /// The record is forwarded in the same transaction. If only some of its windows have closed, it is aggregated
+    /// instead, and counts as dropped once for each closed window. In a cogroup, call this on each grouped stream. The
+    /// highest timestamp of all streams then decides what is late.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

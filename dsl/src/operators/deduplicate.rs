@@ -163,6 +163,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///
     /// The comparison uses event time. IDs are kept in a state store, so they survive restarts.
     ///
+    /// The added topic is `NAME-by-key-repartition`, between the stores `NAME-store` and `NAME-by-key-store`. No
+    /// generated name or sub-topology ID changes. Under `new()`, it is also omitted if an async operator follows before
+    /// the next repartition, or if the topology is ordered and other records can overtake the results of an async
+    /// operator upstream.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

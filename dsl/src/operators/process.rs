@@ -198,6 +198,9 @@ impl Processing {
     }
     /// Gives the processor [durable timers](crate::processor::ProcessorContext::set_timer), kept in a store of this name. They
     /// have the key type and serde of the processor's input.
+    ///
+    /// A timer fires in the task that set it, even if its key belongs to another. A `FixedKeyProcessor` forwards
+    /// `timer.fixed_key_record(..)`. `TopologyBuilder` has `add_timers`.
     #[must_use]
     pub fn with_timers(mut self, name: impl Into<Arc<str>>) -> Self {
         self.timers = Some(name.into());

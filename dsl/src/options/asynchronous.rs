@@ -12,6 +12,26 @@ use crate::{
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The order in which an async operator forwards its results.
+///
+/// In input order, latency makes no record late. Downstream windows, timers, TTLs, stream time, stream-time
+/// punctuations, idle time and ordered repartition all wait for held records. `build()` checks the exceptions, unless
+/// the operator has `allow_reordering()`:
+///
+/// - Error: `CallOrder::Key` upstream of a window, a stream join, timers, a TTL or an ordered repartition. Remedy: use
+///   input order.
+/// - Error: one of those also gets records of the same task that bypass the call. Remedy: merge or join first.
+/// - Warning: a table join after the call, which sees rows newer than the record. Remedy: join first.
+/// - Warning: results and records that bypass the call meet in an aggregation or a table lookup. Remedy: repartition
+///   both branches with `EventTime::ordered()`.
+/// - Warning: with `EventTime::ordered()`, results are merged with records that bypass the call. Remedy: repartition
+///   both branches.
+/// - Warning: an unordered repartition between the call and a window. Remedy: use `EventTime::ordered()`.
+///
+/// In an exact topology, these are errors even with `allow_reordering()`, unless it accepts `Risk::Reordering`.
+///
+/// Wall-clock timers and punctuations do not wait. If one that follows the call forwards a record with the current
+/// time, that record can close a window before older held records arrive. Give that window a grace period above the
+/// latency of the call, including retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallOrder {
@@ -75,6 +95,29 @@ struct Permanent(Arc<dyn Error + Send + Sync>);
 pub(crate) type Fallback<K, V, W> = Box<dyn Fn(&K, &V, &CallError) -> W + Send + Sync>;
 
 /// The name, limits and error policy of an async operator whose calls return `W`.
+///
+/// # Held records
+///
+/// A commit, a rebalance or `close` never waits for a call. A commit writes the input that is still held to the store
+/// `<name>-held-records`, and the task's next owner calls again. Closing a task drops its futures. `pause` stops input
+/// and results, but calls for held records continue.
+///
+/// # Failures
+///
+/// An error, a timeout, a panic or a batch of the wrong length is a `CallError`. Only the failed records of a batch are
+/// retried. An error wrapped in `CallError::permanent` is not retried. After the last attempt, `or_else` supplies the
+/// result, with a warning at most once a minute per task. Without it, the processing handler decides, and by default
+/// stops the application. A dead letter has the bytes of the source record and is marked `had-effects`, because the
+/// call may have reached the service. Serde errors go directly to the handler.
+///
+/// # Testing
+///
+/// The test driver completes all calls inside `pipe`, on the test's thread. It skips backoff and linger, applies
+/// timeouts in real time, and ignores `hold`. With `DriverBuilder::manual_calls` it never waits: `poll_calls` forwards
+/// the results that are ready, and `advance_wall_clock` triggers timeouts and retries.
+///
+/// The simulator draws each call's latency from the seed, and loses some responses while retries are left. Its futures
+/// must use no real I/O or timers.
 #[must_use]
 pub struct Async<K, V, W> {
     pub(crate) settings: Settings,
@@ -192,6 +235,13 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
 
     /// Limits the number and the serialized size of the input records that wait for their results in each task. When
     /// either limit is reached, the task pauses its input. Default: 16,384 records and 16 MiB.
+    ///
+    /// The limits include retries, and results that wait for their turn. A task that reaches `hold` takes no input,
+    /// while commits and other tasks continue. One fan-out, cache flush or punctuation can exceed the limit. The byte
+    /// limit counts serialized input, not results. In `process_async`, copies of state may take as many bytes again.
+    ///
+    /// A held record above 64 KiB that its changelog rejects goes to the production handler. If the changelog rejects a
+    /// smaller one, the task stops.
     pub fn hold(mut self, records: usize, bytes: usize) -> Self {
         self.settings.hold = (records, bytes);
         self

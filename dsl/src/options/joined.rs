@@ -105,6 +105,14 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// States whether a record sees its own updates, if the table derives from the same input as the stream. It needs
     /// an exact or ordered topology, and excludes a grace period. By default, the order of declaration decides.
     ///
+    /// Without this option, a record sees its updates if the table's branch is declared first. For `join_many`,
+    /// `exact()` rejects that and `new()` warns.
+    ///
+    /// If the two branches reach the table through different topics, own updates are all those of the same source
+    /// record or due work. If they fork in its task, they are those of the record at the fork. The option moves one
+    /// branch or topic ahead of the other, which also applies to other operators on them. `build()` rejects options
+    /// that contradict each other, and `Excluded` for a stream of the table's updates.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

@@ -163,6 +163,47 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// assert_eq!(driver.read::<String, Option<i64>>("out")?, [("a".to_owned(), Some(1)), ("a".to_owned(), None)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # Expiry
+    ///
+    /// Expiry is an ordinary deletion with a tombstone in the changelog, so queries, standby replicas and restored
+    /// stores agree. A table forwards the deletion before the record that makes it due, and joins and `group_by`
+    /// retract the row. `millstream_expired_rows_total` counts the deletions.
+    ///
+    /// The timestamp of a row depends on the state:
+    ///
+    /// - Aggregation, `KeyValueStore`: the highest of the records that wrote it.
+    /// - Keyed state: the highest of the key's records, and of the timers that changed it.
+    /// - Other tables: that of the last update, even if it is out of order.
+    /// - `TimestampedKeyValueStore`: the argument of `put`.
+    ///
+    /// Reads do not renew a row, and a write that would create an expired row is dropped as late. Time advances as for
+    /// timers, and also with the records of a stream that joins the table. Without input, rows expire only with
+    /// `close_when_idle`.
+    ///
+    /// `ttl_by_clock` compares the row's timestamp with the wall clock instead, so a replay can give other results.
+    /// Keyed state and `KeyValueStore::put` then use the time of the write as the timestamp. After a restart, the
+    /// waiting input is processed first.
+    ///
+    /// Under at-least-once, a crash can repeat a retraction. Aggregations downstream then subtract it twice; use
+    /// exactly-once.
+    ///
+    /// The limits of [timers](crate::processor::At) apply too.
+    ///
+    /// # The index
+    ///
+    /// A small index stays in memory, and is rebuilt from its store when the task closes or after a crash. Once it
+    /// outgrows its budget it is written to RocksDB, which costs more CPU. The budget is `state_memory_bytes / 32` or
+    /// `record_cache_bytes / 8`, whichever is larger, divided by the number of stores in the instance's active tasks.
+    /// An entry takes 64 bytes, and more if its key exceeds 30 bytes.
+    ///
+    /// The index is built by one scan when the task opens. A store without a changelog is scanned at every start.
+    ///
+    /// # Removing a TTL
+    ///
+    /// A table with a TTL always has its own changelog, even with the source-table optimisation. If you remove the TTL
+    /// while that is on, the table returns to its source topic and expired rows can reappear. Set a very long TTL
+    /// instead.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         Self {

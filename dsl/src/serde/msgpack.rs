@@ -20,6 +20,9 @@ const MAX_DEPTH: usize = 128;
 ///
 /// Structs are maps with the names of their fields, so fields can be added and reordered. Queries show the values as JSON.
 ///
+/// Choose it before the first start, because stored JSON is not converted. Values must have fewer than 128 levels. If
+/// it is set with `default_serde`, name a source topic with `Consumed::topic`, and in tests with `driver.input`.
+///
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;

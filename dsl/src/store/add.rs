@@ -442,6 +442,11 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// row is deleted and a tombstone is written to the changelog. Reading a row does not extend its TTL. A write that
     /// would create an expired row is dropped and counted as a late record.
     ///
+    /// A `Store::key_value` has no timestamps on disk, so adding or removing its TTL restores it from its changelog.
+    /// Without a changelog, the task fails until its state directory is deleted.
+    ///
+    /// [`Materialized::ttl`](crate::options::Materialized::ttl) has the rules of expiry.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

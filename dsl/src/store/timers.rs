@@ -15,6 +15,55 @@ use crate::{
 };
 
 /// When a timer fires, in milliseconds since the epoch.
+///
+/// # Event-time timers
+///
+/// - A record of any key can make the timer fire. Without input, it fires only with `close_when_idle`.
+/// - A timer in the past fires after the current record.
+/// - If an event-time timer sets it, it must be later than that timer, or the call fails with `InvalidArgument`.
+/// - Its output has the due time as its timestamp.
+///
+/// With `EventTime::ordered()`, timers follow the clock of the whole input, also in a quiet partition. Without it,
+/// event time is the highest timestamp that the operator's sources have delivered to the task:
+///
+/// - After a repartition, a fast partition times out the records of a slow one.
+/// - An update that is still in a record cache upstream has not set its timer yet. Use `caching(false)` if every update
+///   counts.
+/// - Downstream of `suppress`, a window with final results or a join that holds records, time follows the records that
+///   it releases. Downstream of an async call it follows the results, and the sources while no call is pending.
+///
+/// Without `EventTime::ordered()`, the timers that one record makes due downstream of `suppress`, final window results
+/// or a join that holds records fire within one transaction. Put `repartition()` before the operator if they can be
+/// millions.
+///
+/// # Wall-clock timers
+///
+/// - The timer also fires without input, and does not wait for a backlog upstream of a repartition topic.
+/// - After a restart, it fires after the input that was waiting in the task's partitions.
+/// - A timer in the past fires after the current batch.
+/// - If a timer sets it, it fires at least 1 ms from now, so missed runs collapse.
+/// - Its output has the event time reached so far as its timestamp.
+/// - In the test driver, `advance_wall_clock` fires it. The simulator does not wait for it.
+///
+/// # Order and guarantees
+///
+/// A task's timers fire in the order of due time, key bytes and name. Pending timers are on disk, and any number can be
+/// due at once: commits continue. The task's input waits for event-time timers, and takes turns with wall-clock timers.
+/// Under exactly-once, each timer that is not cancelled fires once.
+///
+/// Under at-least-once, a crash can repeat a timer, possibly with the state that its first run left, but does not lose
+/// its output.
+///
+/// `finish` does not fire pending timers: a later run continues with them.
+///
+/// # Storage
+///
+/// Query a timer store with `topology.queryable::<(K, String), At>(..)`, or over HTTP as `KEY@NAME`. The local store
+/// `<timer store>.timer-index` orders the timers by due time. It has no changelog: restoration and standby replicas
+/// maintain it. A small one stays in memory, like the index of a TTL.
+///
+/// `millstream_fired_timers_total` counts fired timers, and the row count of the timer store roughly estimates the
+/// pending ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum At {
     /// When event time reaches this time, just before the first record with this timestamp or a later one.

@@ -44,6 +44,134 @@ impl StreamsBuilder {
     /// assert_eq!(driver.read::<String, i64>("out")?, [("a".to_owned(), 1)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # Interleaving
+    ///
+    /// Without ordering, a single stream thread still keeps a backlog in order, but several threads or instances do
+    /// not. A stream thread processes tasks in timestamp order if their output passes through a topic to a window, a
+    /// stream join, a stream-table join, `suppress`, a versioned table or a processor with a store. Other tasks take
+    /// turns in batches.
+    ///
+    /// - If a partition has records that are not fetched yet, a thread that has all tasks waits. Any other waits up to
+    ///   500 ms.
+    /// - A thread that has all tasks also waits while an interleaved task is restoring, and warns after 10 s. Any other
+    ///   continues.
+    /// - If a join or a second repartition expects records from an upstream task, a thread that has all tasks waits
+    ///   while that task has a backlog. Any other continues.
+    /// - No thread waits for a partition that has been read to its end.
+    ///
+    /// `max_task_idle(None)` disables all waiting. A record cache that feeds a window through a repartition topic is
+    /// flushed whenever the thread switches tasks, so it emits more updates.
+    ///
+    /// Interleaving does not cover these cases:
+    ///
+    /// - Old records that reach a partition after the application has read it to its end. Load history before you
+    ///   start.
+    /// - A join of a stream with a repartition topic that its own sub-topology writes. The stream does not wait for
+    ///   that topic.
+    /// - Final window results that are regrouped into other windows. Each task emits them when its own stream time
+    ///   advances, so the second window needs a grace period.
+    ///
+    /// # History older than the changelog retention
+    ///
+    /// Changelog records of window and session stores carry event time, and their topic keeps them for the store's
+    /// retention plus a day. The broker could therefore delete the state of a back-fill before a restore reads it.
+    /// `EventTime::ordered()` and `close_when_idle` prevent that until about a day after the back-fill stops. Without
+    /// them the task logs a warning: **raise `retention.ms` of the changelog topic for the back-fill.**
+    ///
+    /// # Stream time
+    ///
+    /// A task with several input partitions takes the next record from the partition with the lowest timestamp at its
+    /// head. `max_task_idle` sets how long it waits for an empty one. Records within a partition are never reordered.
+    ///
+    /// Each window operator or join follows the records that reach it, so after a filter its time can be behind that of
+    /// the task. With `EventTime::ordered()`, operators that emit when time passes follow one clock instead.
+    ///
+    /// # At-least-once
+    ///
+    /// A store that is ahead of its output would lose results: after a crash, `deduplicate` would drop a record that it
+    /// had never delivered. A changelog is therefore written only after the output and the changes of all downstream
+    /// stores are acknowledged: during a commit, or earlier if the thread is idle and no result waits downstream. Until
+    /// then, the changes count as uncommitted memory, and standby replicas do not have them. The order has two
+    /// exceptions:
+    ///
+    /// - The stores of one processor are written together, so a crash can leave one of them ahead of another. Timers
+    ///   are ordered with their processor's stores.
+    /// - An update whose size must be tested on the broker is written immediately.
+    ///
+    /// A record cache or a join of tables can give other intermediate updates when input is repeated. A row that only
+    /// the crashed run has emitted then gets no tombstone, and stays downstream until the next update of its key.
+    /// `top_n` deletes such a row when the repeated update of its key is filtered out.
+    ///
+    /// Nothing fences an old writer. A write from a zombie instance, or one that was in flight when its process died,
+    /// can arrive after newer records and become the last value of its key. Use exactly-once where that value matters.
+    ///
+    /// # Joins
+    ///
+    /// A task flushes the record caches upstream of a table join whenever it switches to another input. If both tables
+    /// derive from the **same** input, disable their caches: as in Kafka Streams, the join can otherwise miss a
+    /// deletion of both rows. If one side derives from the other, as in `t.filter(..).join(&t, ..)`, `build()` warns:
+    /// give both sides a store of their own, or use `map_values`.
+    ///
+    /// Without ordering, the matches of a left or outer stream join overtake its unmatched records, as in Kafka
+    /// Streams. A window or join downstream needs a grace period that covers the join's window and grace period.
+    ///
+    /// A task samples the first 50 keys of joined topics. It logs `a join misses records` if one topic is partitioned
+    /// by the application's key encoding and another is not. It cannot tell two foreign encodings apart.
+    ///
+    /// # Changed key encodings
+    ///
+    /// Downstream of a repartition topic, another encoding sends most keys to another partition. Their rows follow
+    /// automatically: stop all instances, then start the new version with any number of instances and threads. It needs
+    /// no setting and no further ACL. A move resumes after a crash, under either guarantee. **Once it has begun, the
+    /// previous version must not run again.**
+    ///
+    /// 1. Before an instance joins the group, it looks for misplaced rows and records in the changelogs and repartition
+    ///    topics. It reads a whole changelog until its task has checked all keys once, and then its last 64 records. If
+    ///    it finds any, it waits for the group to be empty, and requests the move in the committed offsets.
+    /// 2. Each affected task processes the records that its repartition topics already had.
+    /// 3. The tasks of a sub-topology advance their windows, joins and buffers to the highest time that one of them has
+    ///    reached, and emit what falls due. So no final result is lost or repeated. Later records for these windows are
+    ///    late in every partition.
+    /// 4. Each task writes its misplaced rows to the right partition of the same changelog, and deletes them from its
+    ///    own.
+    /// 5. Each task restores the rows that it was sent, merges equal keys, and checks every key again.
+    ///
+    /// Meanwhile the state is `Rebalancing`, the affected tasks serve no queries, and the log shows each phase. Their
+    /// standby replicas are incomplete until the end. Stream-stream join windows are restored from their changelogs.
+    ///
+    /// What moves depends on the store:
+    ///
+    /// - **Tables, windows, sessions, versions, joins, buffers, timers.** Each row, with its timestamp, kept headers
+    ///   and history.
+    /// - **LRU.** Each row. The order of use is lost, and a partition that gets too many rows evicts some.
+    /// - **`deduplicate`.** Every partition gets all IDs.
+    /// - **Custom, with the key type of its records.** Each row, as if its key were that of its records.
+    /// - **Custom, with another key type.** Nothing. A warning names the store.
+    ///
+    /// If a sub-topology has only custom stores, their stored keys may not show how their records were partitioned. The
+    /// move then starts if one of the last 1,000 processed records of a source partition does. Otherwise a task logs a
+    /// warning.
+    ///
+    /// In these cases rows cannot move to another partition. The start fails, and topics and offsets are unchanged:
+    ///
+    /// - **Other instances are still running.** Stop them. A start waits for `startup_timeout` plus one session
+    ///   timeout.
+    /// - **A store without a changelog has misplaced rows.** Delete the state directories. The store is empty after a
+    ///   move, also on other instances.
+    /// - **The topic is joined or merged with a source topic, or with one that has a custom partitioner.** Keep the
+    ///   partitions, as below.
+    /// - **It feeds an async operator.** Keep the partitions.
+    /// - **The topology is ordered.** Keep the partitions. If only the topic's key serde has changed, and not the
+    ///   store's, this can be just a warning under `new()`.
+    /// - **The deployment also adds a repartition topic to that sub-topology, or an operator to one of its tables.**
+    ///   Deploy the new key encoding alone first.
+    ///
+    /// To keep the partitions, return to the previous key schema, or give `Repartitioned::partitioner` a function that
+    /// calls `partition_of` with the previous encoding of the key. Otherwise rebuild the state.
+    ///
+    /// Start-up cannot see a new encoding while the stores are empty. If two versions then run together, the results of
+    /// a key are split.
     pub fn new() -> Self {
         Self::default()
     }

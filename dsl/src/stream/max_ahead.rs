@@ -26,6 +26,18 @@ impl<K, V> Consumed<K, V> {
     /// fails by default, and to the dead-letter topic. A table with a limit always has its own changelog. Global tables
     /// do not support a limit.
     ///
+    /// A rejected record counts as `invalid_timestamp`. The comparison with the Kafka timestamp gives the same result
+    /// on a replay. A read-only store has no changelog of its own, so its restore skips a record from the future only
+    /// until its partition has reached that time.
+    ///
+    /// Without a limit, a record from the future also delays the rest of its partition on a backlog. Those records can
+    /// then be late in every downstream task. By default, Kafka 4 rejects records more than an hour ahead with
+    /// `INVALID_TIMESTAMP`. If that happens to a changelog record, the instance stops, and the error names the input
+    /// record that moved stream time.
+    ///
+    /// Under `StreamsBuilder::new()`, the wall clock of the test driver starts at zero. Set `initial_wall_clock_ms`
+    /// when you test with real dates.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

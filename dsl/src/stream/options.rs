@@ -186,6 +186,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Takes event time from the value, in milliseconds since the epoch. A negative result drops the record, or in an
     /// exact topology passes it to the handler. This is short for [`timestamps`](Self::timestamps) with a custom extractor.
     ///
+    /// Under `new()`, a record whose time from `Consumed::event_time` is negative is dropped with a warning, and counts
+    /// as `invalid_timestamp`. No error handler is called and no dead letter is written.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

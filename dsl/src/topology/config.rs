@@ -9,6 +9,25 @@ use millstream_state::StoreBackend;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Optimizations {
     /// A table read from a topic uses that topic as the changelog of its store.
+    ///
+    /// Restoration reads the source up to the committed offset, and runs the table's deserializers, timestamp extractor
+    /// and store serdes. It forwards nothing. Error handlers are called again but write no dead letters. With
+    /// `LogAndFail`, an unreadable record stops restoration.
+    ///
+    /// - Records that `OffsetReset::Latest`, `ByDuration` or a manual offset change skipped are restored too.
+    /// - With `TimestampExtractor::WallClock`, restored rows get the record's timestamp.
+    /// - A read-only store is restored through its processor, which sees an empty store at the start of each batch.
+    ///
+    /// Standby replicas also follow the source up to the committed offset. In a streams group, the broker assigns them
+    /// only to sub-topologies that have a changelog topic. Start-up warns about this.
+    ///
+    /// When the option is switched off, each task writes its rows to the new changelog before it processes input, and
+    /// starts over if interrupted. Ten aborts, for example because a row exceeds `max.message.bytes`, end in a
+    /// `Production` error.
+    ///
+    /// When it is switched on, the store is restored from the source, and the old changelog can then be deleted. If
+    /// retention has deleted source records, the instance stops with `TopologyChanged`, unless `topology_changes` is
+    /// `Always`.
     #[doc(alias = "reuse.ktable.source.topics")]
     pub reuse_table_source_topics: bool,
     /// Repartition topics downstream of the same key change are merged.

@@ -63,6 +63,26 @@ impl Topology {
     /// Such rows appear when stored keys are migrated to the current encoding of their serde. By default, a table keeps
     /// the newer row, and an aggregation or a custom store stops the application. Names and topics do not change.
     ///
+    /// A table keeps the row with the later timestamp and logs how many it replaced. A versioned table keeps both
+    /// histories. An aggregation, its suppression buffer or a custom store keeps both rows and stops until
+    /// `merge_equal_keys` says how to combine them. The merged value is forwarded with the key's next update. Results
+    /// that were already derived from the two rows, such as an aggregation of a table, are not corrected. Windows and
+    /// sessions are merged only if their bounds are equal.
+    ///
+    /// # Migration of stored keys
+    ///
+    /// Before a task processes input or serves queries, it checks all its keys and then moves the outdated rows, in the
+    /// store and in the changelog. It forwards nothing. An interrupted migration resumes, under either processing
+    /// guarantee. Standby replicas follow the changelog. Each instance converts its own global stores, optimised source
+    /// tables, stream-stream join windows and stores without a changelog.
+    ///
+    /// Under at-least-once processing, a crash during the migration of a full LRU store can evict the row that was
+    /// being moved.
+    ///
+    /// Rolling features, `top_n`, `top_values`, and map and list stores cannot convert their keys. A start fails if
+    /// none of the last 64 records in any partition of such a changelog has the current encoding. Return to the
+    /// previous encoding, or rebuild the state.
+    ///
     /// # Errors
     /// Fails if the topology has no such store with values of type `V`.
     pub fn merge_equal_keys<V: 'static>(

@@ -24,6 +24,10 @@ pub struct Call<K, V> {
 ///
 /// The ID is the same for each retry and after a restart. The exception is a record that comes from a record cache, a
 /// buffer, a timer or a punctuation. If such a record is emitted again after a failure, its call has a new ID.
+///
+/// A duplicate in a repartition topic under at-least-once has a new ID too. After a task has detected that a source
+/// topic was recreated or truncated, `number` also identifies the new log, so that a repeated offset does not repeat an
+/// ID. Offsets that you set back yourself do repeat their IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CallId {
     pub(super) prefix: Arc<str>,

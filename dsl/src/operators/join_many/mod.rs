@@ -81,6 +81,20 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// `joined` must have a name, which three repartition topics and a store use. If the table derives from the same
     /// input as the stream, also state [`Joined::own_updates`].
     ///
+    /// The topics are `NAME-keys`, `NAME-rows` and `NAME-records`. A record with *n* keys costs 2*n* + 1 internal
+    /// records. What still waits at a commit is also written to the store `NAME-parts`. The result is partitioned by
+    /// its key, as after `repartition()`. A record without keys has a result too. The join may precede a `reply()`. For
+    /// a global table, `join_many_global` needs no topics.
+    ///
+    /// The record and each row must fit into a Kafka record. If a handler skips one of them, that record has no result.
+    /// There is no grace period.
+    ///
+    /// Without strict order, a slow task of the table delays all later results of `join_many`. They wait in its store,
+    /// with a warning after a minute.
+    ///
+    /// If the stream's own task writes the table of `join_many`, the table can run ahead of the lookups. `exact()`
+    /// rejects that: call `repartition()` before the aggregation.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

@@ -153,6 +153,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// The state starts as `S::default()`, and is deleted when it returns to that value. If `f` panics, the call changes no
     /// state or timer and emits nothing.
     ///
+    /// The state is compared with its default in serialized form. Timers are independent of the state. If the call for
+    /// a timer fails and the processing handler continues, the timer is gone.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

@@ -157,6 +157,9 @@ impl Plan {
 /// A flattened `FeatureColumns` deserializes all columns that no earlier field has read. A row should therefore have
 /// only one such field, as its last. Add the features of further operators with [`and`](Self::and).
 ///
+/// A name has the horizon in its largest whole unit. With an open start, seven days are `lt7d`. A delay is not part of
+/// the name. `last` has one column per value, from `card_shop_7d_1` on. `None` is null.
+///
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;

@@ -50,6 +50,64 @@ pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
 /// A *horizon* is the period before a record over which a feature aggregates, such as 7 days. Each aggregation stores
 /// one value per record and returns a handle for each of its horizons. The aggregation's name identifies the stored
 /// values across deployments, so choose a new name when their meaning changes.
+///
+/// A function that returns `None` leaves the record out of that feature. Sums are never computed by subtraction, so
+/// floats do not drift, and a restored task gives the same results.
+///
+/// # Time and order
+///
+/// A day is 24 hours. Decay and `since_previous` measure from the time of the record, also with a delay. Below, the
+/// length of a horizon includes its delay.
+///
+/// - For a record at time `t`, horizon `h` covers the records that have arrived with a timestamp in `[t - h, t]`,
+///   including the record itself. On ordered input with distinct timestamps, this is SQL's `RANGE h PRECEDING`.
+/// - An out-of-order record gets the result for its own time, and counts in later results. Earlier results stay. Of
+///   records with equal times, the later arrival is the newer. Requests are never out of order.
+/// - A record is late if it is more than `grace` (default: one hour) behind the newest record that the operator has
+///   received in that partition. It is counted as dropped, or goes to the stream from `late("name")` on the grouped
+///   stream. A record without a result may be older by the longest horizon.
+/// - After `group_by`, arrival order depends on the speed of the upstream tasks. Use ordered repartition if a back-fill
+///   must give the same features as live traffic.
+///
+/// # State and cost
+///
+/// The operator has one store, with its name. A key is deleted, with tombstones, shortly after the longest horizon and
+/// the grace period have passed in event time. One row per task, which lists the features, remains.
+///
+/// **No value is stored for more than twice the retention**, plus 1 % and a second, in the event time of its partition.
+/// The retention is the operator's longest horizon, plus the grace period and one tile. The changelog drops a deleted
+/// value when it is compacted.
+///
+/// The work for one record:
+///
+/// - Reads: logarithmic in the number of the key's records; a hot key does not have to fit in memory.
+/// - Writes: one row with the key's last 16 records and tiles at most; one more for every 16th record.
+/// - Each `distinct`: one more write, and on average at most two lookups plus one per horizon.
+/// - Each delayed `distinct`: a row for each record, and on average at most four seeks per horizon.
+/// - Each different delay, and `without_current`: the reads once more.
+/// - An erasure: a tombstone for each row of the key, all in one commit, and about 256 seeks.
+/// - Each `quantile`: sorts the occupied buckets, of which there are at most 64 for each doubling of the numbers.
+/// - Out-of-order input: also reads the key's records within the span of the disorder, and those that arrived next to a
+///   late label; records after one from the future stay logarithmic.
+/// - `distinct` after a pause: one lookup for each record that has left the horizon, up to half of them.
+///
+/// # Changing features
+///
+/// The share of a `quantile` can change without a loss.
+///
+/// After a `distinct` is removed, or the longest horizon or the grace period is shortened, each task passes over its
+/// store once before it processes input. It deletes the unused values, and idle keys then expire by the new settings. A
+/// longer grace period does not admit records that were already late.
+///
+/// # Failures
+///
+/// NaN, infinity, a sum that overflows, an overlong value, and a number beyond 1e19 for a variance, a quantile or decay
+/// go to the processing handler as a `FeatureError`. Such a record is not counted in any feature, nor is one for which
+/// a function panics.
+///
+/// Under at-least-once, a record that is repeated after a failure can count twice until it leaves the horizon. Its
+/// result can also lack records that expired before the failure. A distinct count can be off by one per failure, for up
+/// to one and a half horizons.
 pub struct Rolling<V> {
     pub(super) plan: Plan,
     pub(super) extractors: Vec<Extract<V>>,
@@ -89,6 +147,10 @@ impl<V: 'static> Rolling<V> {
     /// Rounds the start of each horizon that is longer than `exact_up_to` down to a multiple of `size`. Records that
     /// are too old for the shorter horizons are merged into *tiles*, which each cover `size`. By default, all horizons
     /// are exact. A [delay](Self::delayed) counts towards the length.
+    ///
+    /// The end of a horizon stays exact. A tiled distinct count keeps each value at most once per tile. Records are
+    /// kept for the longest delay, for the whole horizon of a delayed `distinct`, and with `last` or `quantile` until
+    /// their tile has ended.
     #[must_use]
     pub fn tiles(mut self, size: Duration, exact_up_to: Duration) -> Self {
         (self.plan.tile, self.plan.exact_up_to) = (whole_millis(size), whole_millis(exact_up_to));
@@ -105,6 +167,23 @@ impl<V: 'static> Rolling<V> {
 
     /// Returns the handle for interactive queries. `get_as_of` computes the features at a given time, and `get` at the
     /// time of the key's newest record.
+    ///
+    /// `get` and `get_as_of` have no record of their own, so their `since_previous` counts from the newest match, and
+    /// can be 0. A time before the grace period is an error if the key has lost records that it needs. An expired key
+    /// is absent.
+    ///
+    /// # Previews
+    ///
+    /// - A preview sees committed records only, so concurrent payments do not see each other. It cannot enforce a
+    ///   limit.
+    /// - A record that has been processed counts twice in its own preview. Take the preview before you send the record.
+    /// - It fails for a record that the operator would reject, or that is more than `grace` behind its key's newest
+    ///   record. It does not know the newest record of the partition, so it can give features to a record that would be
+    ///   late.
+    /// - An unknown key costs a lookup in every partition, unless you set `assume_default_partitioner`.
+    /// - In a partition that has had no record yet, no feature counts as complete.
+    /// - If the key's instance is down, a remote preview retries for 5 s and fails. As a fallback it needs standby
+    ///   reads and a short `timeout`. It has no HTTP form.
     pub fn queryable<K: 'static>(&self) -> Queryable<K, Features> {
         Queryable::of(self.plan.name.clone())
     }
@@ -168,6 +247,8 @@ impl<V: 'static> Rolling<V> {
     }
 
     /// Computes the sample variance, as SQL's `VAR_SAMP`. It is `None` for fewer than two numbers.
+    ///
+    /// It is accumulated around the mean, so it stays accurate for large numbers that differ little.
     pub fn variance<N: Numeric, const H: usize>(
         &mut self,
         name: &str,
@@ -192,6 +273,8 @@ impl<V: 'static> Rolling<V> {
     ///
     /// The result is rounded to seven significant bits, so it is off by at most 0.79 %. Magnitudes below 2.4e-10 may
     /// count as 0.
+    ///
+    /// Integers up to 128 are exact.
     #[doc(alias("percentile", "median"))]
     pub fn quantile<N: Numeric, const H: usize>(
         &mut self,

@@ -143,6 +143,42 @@ impl Features {
 
     /// Returns whether the value covers its whole horizon. It does not if the horizon starts before the feature was
     /// added, or before the input is whole: after retention, a short history, or at the first record of an exact topology.
+    ///
+    /// # Sources
+    ///
+    /// A 30-day total over a topic that holds a week is too low. `r.is_complete(handle)` is true only if the horizon
+    /// starts at or after the time since which every source upstream is *whole*. Start-up finds that time, logs it and
+    /// stores it in the manifest. It never falls, and the deletion of processed records does not change it.
+    ///
+    /// That time depends on the source:
+    ///
+    /// - **It has a warm start.** Its first row, or the cut-over if the history may have a gap.
+    /// - **It has lost records before they were read, as in a reset after retention; or a tool has set an offset.** The
+    ///   latest of the next records of those partitions, or the start-up if one has none.
+    /// - **It starts with `OffsetReset::Latest` or `ByDuration`.** The start-up, less the duration.
+    /// - **It has lost nothing.** Under `exact()`, its first record, or the start-up if it is empty. Under `new()`,
+    ///   always.
+    /// - **It is read from its beginning after it gained partitions, without `Consumed::repartition()`.** The start-up.
+    ///   `exact()` rejects that start.
+    /// - **It was already read, and is now merged into an existing operator.** Its last processed record.
+    /// - **It has a reset policy that makes a task skip deleted records.** That moment. Running tasks behind a
+    ///   repartition learn it within about a minute, from the first 32 partitions.
+    ///
+    /// A deleted record is assumed to be no later than the next one of its partition. Compaction, a recreated topic and
+    /// joined tables are not considered. A query shows a later time once its partition has processed a record. A replay
+    /// and the test driver take their input as whole.
+    ///
+    /// # Deployments
+    ///
+    /// A deployment can also leave a feature without earlier records. `r.is_complete(handle)` is then false until the
+    /// horizon starts after the event:
+    ///
+    /// - **The operator is added to an application that has processed input.** Incomplete features: all.
+    /// - **A feature or horizon is added, or its delay, its open start, the use of `count_only_if`, a half-life or the
+    ///   `n` of `last` changes.** Incomplete features: that one.
+    /// - **The tile size changes.** Incomplete features: tiled horizons.
+    /// - **The longest exact horizon changes.** Incomplete features: tiled `distinct`.
+    /// - **Stream time is rewound.** Incomplete features: all, counted from the wall-clock time of the restart.
     #[track_caller]
     pub fn is_complete<T: 'static>(&self, feature: Feature<T>) -> bool {
         self.find(feature).1

@@ -39,6 +39,22 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// key bytes. A row whose group or score is `None` is not ranked, and a group without rows is deleted. The result
     /// has a queryable store called `name`.
     ///
+    /// NaN and infinity go to the processing handler. If it continues, the row leaves the ranking.
+    ///
+    /// Each task ranks its own rows and repartitions only changes of its top `n`. A list must fit in one Kafka record.
+    ///
+    /// The stores are `NAME` (the result), `NAME-ranks` and `NAME-lists`. Under `new()`, the result has an internal
+    /// binary format, so map it or pass a serde before you write it to a topic.
+    ///
+    /// After a change of `n`, each task rebuilds and merges its lists while it processes, also in a rolling restart. A
+    /// change of the score type stops the task.
+    ///
+    /// Under at-least-once, `top_n` can emit an unchanged list again, and a zombie instance can overwrite a task's list
+    /// with an older one.
+    ///
+    /// A row stays in `top_n` until the table deletes it, so give the table a TTL. Windowed tables do not forward the
+    /// expiry of their windows: convert them with `to_stream().to_table_opt_with(Materialized::named(..).ttl(..))`.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

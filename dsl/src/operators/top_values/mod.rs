@@ -27,6 +27,35 @@ use crate::{
 };
 
 /// The options of [`top_values`](crate::grouped::KGroupedStream::top_values). By default, a weight counts forever.
+///
+/// # Scores
+///
+/// - Weights are `i64` or `f64`. A record whose weight or value is `None` is left out. A subtracted `f64` leaves no
+///   rounding error.
+/// - Values have the default serde of their type, and ties are ordered by their bytes.
+/// - A list is updated when it changes, and with a half-life for each record and expiry of its key. It has the highest
+///   timestamp of its updates. An empty list is deleted.
+/// - Time advances as for a TTL. Expiries of one millisecond apply one by one: whole values first, then single weights,
+///   each by key, value and arrival.
+/// - The store has an internal format. Under `new()`, map the lists or give them a serde before you write them to a
+///   topic.
+///
+/// With a horizon, a value without any weight is deleted, and a record that is as old as the horizon or older is
+/// dropped as late. A record that is as old as the TTL or older is dropped if its value has no score.
+///
+/// # Cost
+///
+/// Scores and lists are in the task of their key. A record logs its score, and its list if that changes. A horizon adds
+/// a row for each record, with up to three more changelog records. With a horizon or a TTL, a local index by score
+/// finds the value that fills a gap, so an update never reads all values of a key.
+///
+/// # Failures
+///
+/// A negative weight, NaN, an `f64` above 1e19, a sum that overflows and a value of more than 1,024 bytes go to the
+/// processing handler as a `FeatureError`. Such a record changes nothing.
+///
+/// Under at-least-once, a repeated record can count twice, and a zombie instance can overwrite a list or a score with
+/// an older one.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Top {
