@@ -23,6 +23,9 @@ const DATE_AND_HOUR: std::ops::Range<i128> = 2_000_000_000..2_030_000_000;
 ///
 /// It is read from ISO 8601 text, epoch numbers of any unit, and Parquet timestamps and dates. It is written as a
 /// Parquet timestamp, and as ISO 8601 text in CSV. In JSON and in topics it is a number of milliseconds.
+///
+/// Text may also be `2025/03/04 10:30`, or `04.03.2025` with the day first. Times without an offset are in UTC, and all
+/// are rounded down to milliseconds. An INT96 time that overflowed in Spark gets Spark's value, not pyarrow's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 

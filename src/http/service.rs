@@ -61,6 +61,29 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// ```
 /// use millstream::{http::HttpService, prelude::*};
 ///
+/// # Queries
+///
+/// Lookups and scans accept `?partition=N`, `?max_staleness_ms=N` and `?copies=true`. `/tables/NAME?key=KEY` also works
+/// for the empty key.
+///
+/// | Status | Cause, detailed in the response |
+/// |---|---|
+/// | 400 | an invalid key or parameter |
+/// | 404 | no such table, partition or row, or a query that the store does not support |
+/// | 421 | a scan of a partition that is hosted elsewhere |
+/// | 502 | the instance that hosts the key has another token, or hides its state |
+/// | 503 | the task is unreachable, being restored or too stale; see `Retry-After` |
+///
+/// | Response header | Content |
+/// |---|---|
+/// | `millstream-missing-partitions` | the partitions that a scan does not cover |
+/// | `millstream-truncated` | whether the limit ended a scan early |
+/// | `millstream-copy-behind-ms` | the staleness of a standby replica, which rows have as `copy_behind_ms` |
+///
+/// # Limits
+///
+/// The service handles 1,024 connections at a time, and a client must send its request within 10 s.
+///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let builder = StreamsBuilder::new();
@@ -122,6 +145,24 @@ impl HttpService {
 
     /// Passes each `POST /requests/TOPIC/KEY` to this client, and responds with the reply as JSON. `TOPIC` is the client's
     /// request topic. The header `Idempotency-Key` is the [ID](crate::client::Request::id) of the request.
+    ///
+    /// The serdes parse the key and the body as they parse the key of a query. The parameter `timeout_ms` is at most
+    /// 30,000, and `deadline_ms` sets a deadline that long after the receipt. Trace headers are passed on.
+    ///
+    /// An error is `{"error": TEXT, "outcome": OUTCOME}`. The outcome names a variant of `RequestError`:
+    ///
+    /// | Status | Outcome |
+    /// |---|---|
+    /// | 400, 404, 405, 408, 415 | `rejected`: an invalid request, an unknown topic, or a content type other than JSON |
+    /// | 413 | `rejected`: the body exceeds [`max_request_bytes`](Self::max_request_bytes) |
+    /// | 422 | `no_result` |
+    /// | 429 | `overloaded` |
+    /// | 502 | `unreadable_reply` |
+    /// | 503 | `not_sent` |
+    /// | 504 | `unknown` |
+    ///
+    /// A wrong token (401) and an instance that has not started yet (503) have no `outcome`; the request was not sent.
+    /// An instance whose threads have failed still sends requests, because another instance can decide them.
     #[must_use]
     pub fn requests<K: 'static, V: 'static, R: 'static>(mut self, client: Requester<K, V, R>) -> Self {
         self.endpoints.add(client);

@@ -22,6 +22,8 @@ use crate::{
 /// Queries read committed state from any thread and never block processing. A lookup takes microseconds for rows in
 /// memory, and a disk read otherwise.
 ///
+/// Window stores that retain duplicates cannot be queried.
+///
 /// ```
 /// use millstream::prelude::*;
 ///
@@ -68,6 +70,8 @@ impl<K, V> std::fmt::Debug for Local<K, V> {
 
 impl<K, V> Local<K, V> {
     /// Allows standby replicas to serve queries. [`QueryResult::freshness`] reports their staleness.
+    ///
+    /// A replica that has never caught up serves its rows, but no scans and no absent keys.
     #[doc(alias = "enableStaleStores")]
     #[must_use]
     pub fn with_standbys(mut self) -> Self {
@@ -85,6 +89,13 @@ impl<K, V> Local<K, V> {
     /// Allows standby replicas that are at most `bound` stale to serve queries. If the replica is staler, the query
     /// fails with `Retry`. A healthy replica is less than a second stale. The bound also applies to an active task: it
     /// is too stale if no heartbeat has confirmed its assignment for `bound`, or for 5 s if that is longer.
+    ///
+    /// A staleness of 400 ms means that the result includes every update that could be read from the changelog 400 ms
+    /// ago. Replicas are checked against the end offsets twice a second. The value grows while a replica lags or cannot
+    /// reach the brokers. For an optimised source table, it also grows while a dead owner's transaction holds the
+    /// committed offset. Global tables are not checked against the bound.
+    ///
+    /// Without a bound, an owner that is cut off from its group reports `Current` until it learns that it was fenced.
     #[must_use]
     pub fn max_staleness(mut self, bound: Duration) -> Self {
         self.source.max_staleness = Some(bound);

@@ -19,6 +19,10 @@ impl<K> Local<K, Features> {
     ///
     /// A preview sees only committed records. Request it before you send the record, or the record could count twice.
     ///
+    /// It can lack a request for a few milliseconds after its reply, until the instance has applied that commit. If the
+    /// key's instance is down, only a standby replica can serve it: set `standby_replicas(1)`, and query with
+    /// `app.remote(&query)?.with_standbys()` and a short `timeout`.
+    ///
     /// # Errors
     /// Same as [`get`](Self::get). `Processing`: the operator would reject the record. `Topology`: the record has another
     /// type, or is more than the grace period behind the key's newest record.

@@ -32,6 +32,8 @@ pub(super) const CONCURRENT_REQUESTS: usize = 16;
 ///
 /// Keys on this instance are read directly. Other queries go over HTTP to the instance that hosts the key. If the key's
 /// task is moving between instances, the query is retried until it reaches the new owner.
+///
+/// A handle can create it before the application starts. Its queries fail with `Retry` until then.
 pub struct Remote<K, V> {
     local: Deferred<K, V>,
     timeout: Duration,
@@ -121,6 +123,9 @@ impl<K, V> Remote<K, V> {
 
     /// Like [`Local::get_many`], with one concurrent request to each instance that hosts any of the keys. Absent keys
     /// cost one more, unless [`assume_default_partitioner`](Self::assume_default_partitioner) is set.
+    ///
+    /// With standby reads, the keys of an instance that fails or is slow go to its replicas. While a task moves, and on
+    /// an instance of an earlier version, keys are looked up one by one.
     ///
     /// # Errors
     /// Same as [`get`](Self::get), if any key fails. `Processing`: more than 1,000 keys.

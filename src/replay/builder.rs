@@ -59,6 +59,20 @@ const SPARE_THREADS: usize = 4;
 ///     .output("counts", counts.clone())
 ///     .run()?;
 /// assert_eq!((report.read, report.written), (3, 3));
+///
+/// # Differences from a live run
+///
+/// - Slack and `close_when_idle` have no effect. `Topology::warnings` lists the parts that are not ordered.
+/// - Live runs vary in how several tasks interleave in one output partition, and in the intermediate results of a
+///   foreign-key join. A replay has all of those results.
+/// - Without ordering, records pass through all topics as in an application that never lags. Only records advance time
+///   then, so a window in a quiet partition stays open until the end.
+/// - The wall clock is the time of the current row, timer or closing window. Wall-clock timers and punctuations run at
+///   the first row, of any partition, that reaches them. `max_ahead` uses the real time.
+/// - A topic that the topology writes and reads needs no input, and is ordered like a repartition topic. It is an error
+///   to choose such a topic per record.
+/// - Only rows with request headers get replies, which have the key `()`.
+/// - Changelogs are discarded, and record sizes are not checked against the limits of a broker.
 /// assert_eq!(counts.take().iter().map(|row| row.value).collect::<Vec<_>>(), [Some(1), Some(1), Some(2)]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -142,6 +156,8 @@ impl Replay {
 
     /// Sets the error handlers and the dead-letter topic. The deserialization handler also handles unreadable rows.
     /// Default: any error ends the replay.
+    ///
+    /// An unreadable row has no bytes, and so no dead letter.
     pub fn handlers(mut self, handlers: Handlers) -> Self {
         self.handlers = handlers;
         self
@@ -155,6 +171,18 @@ impl Replay {
 
     /// Sets the maximum number of threads that run tasks. Each input and output has an additional thread. Default: four
     /// more than the number of cores.
+    ///
+    /// Tasks process the input in parallel, in *rounds* of about 2 MiB. No row may overtake the results of an earlier
+    /// one, so a cycle in the topology limits the replay to one row at a time.
+    ///
+    /// An ordered foreign-key join is an exception. Loading its left table is parallel until a key repeats, and so is
+    /// joining a stream with the result. These cases are slower:
+    ///
+    /// - A row of the left table has its own round if it can update a key twice, as through a repartition or
+    ///   `flat_map_values`.
+    /// - Every row of the left table has its own round if the right table's sub-topology, or one upstream, has async
+    ///   calls, custom processors or operators that time triggers.
+    /// - With such operators on the left side, the whole replay takes one row at a time.
     pub fn threads(mut self, count: usize) -> Self {
         self.threads = count;
         self
@@ -162,12 +190,23 @@ impl Replay {
 
     /// Sets the memory budget for stores, sorting and buffers. Data beyond the budget is written to the temporary
     /// directory. Default: 256 MiB.
+    ///
+    /// In-memory stores, and about 8 MiB of buffers for each input and output, are outside the budget.
+    ///
+    /// If the state in use exceeds the row cache, each [round](Self::threads) takes input of up to twice the budget.
+    /// The tasks of a thread then use the cache in turns, and read each row from RocksDB once per round. The temporary
+    /// directory needs room for a round and its results.
+    ///
+    /// For many keys, raise [`partitions`](Self::partitions) until the state of one task fits into 40 % of the budget,
+    /// divided by the number of threads. This does not help if a cycle ends the rounds early.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.memory_bytes = bytes;
         self
     }
 
     /// Sets the parent of the replay's temporary directory, which is deleted at the end. Default: `std::env::temp_dir`.
+    ///
+    /// The directory remains if the process is killed.
     pub fn temporary_directory(mut self, parent: impl Into<PathBuf>) -> Self {
         self.temporary_directory = parent.into();
         self
@@ -188,6 +227,8 @@ impl Replay {
 
     /// Allows async operators to make their calls, on a tokio runtime that the replay starts. By default, an async
     /// operator is an error: a call for an old record may have side effects, or return data that was not known then.
+    ///
+    /// Where the latency of calls affects the order of live results, it does so in a replay too.
     pub fn allow_async_calls(mut self) -> Self {
         self.allows_calls = true;
         self
@@ -215,6 +256,9 @@ impl Replay {
     }
 
     /// Processes all input and commits the outputs. It blocks the calling thread.
+    ///
+    /// If an operator fails, the replay reads the input again to report the file and line of the row. That is
+    /// impossible for a pipe, and for a result that time triggers, such as a closed window.
     ///
     /// # Errors
     /// `Configuration` for an unknown topic, wrong types or a source without input. `Processing` for a row out of order.

@@ -21,6 +21,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Rows keep their bytes, timestamp, partition and order, so give the replay the partition counts of the live topics.
 /// Requests lose their deadline, because the application has admitted them.
 ///
+/// - Rows keep their headers, so the topology needs the reply topics of the live service.
+/// - Rejected requests are absent, and `Consumed::correct` does not apply.
+/// - Global tables need another input.
+/// - The journal is sorted before processing begins, so the temporary directory needs room for it.
+/// - The only ACL that it needs is `READ` on the journal.
+///
 /// ```no_run
 /// use millstream::{prelude::*, replay::{JournalInput, MemoryOutput, Replay}};
 ///

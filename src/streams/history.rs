@@ -55,6 +55,53 @@ impl KafkaStreamsBuilder {
     ///
     /// The input is read as by [`Replay::input`](crate::replay::Replay::input). An unreadable row goes to the
     /// deserialization handler, without a dead letter.
+    ///
+    /// # Loading
+    ///
+    /// One instance copies the input. Another takes over if the copy stalls for 3 s. After the copy, this call may be
+    /// left out, until `millstream reset` deletes the history. The lag includes the history, which is purged once it is
+    /// processed. The application is ready when every task has passed the cut-over and the records that its topics had
+    /// when it opened. No live record is needed for that.
+    ///
+    /// Start-up fails in these cases:
+    ///
+    /// - Rows that were already loaded have changed. Undo the change, or reset. The serdes must write the same bytes
+    ///   each time.
+    /// - A row is unreadable, and the handler fails. Correct it and start again; the load continues.
+    /// - A row is out of order. Sort the input, or keep its arrival order. Beyond 64 MiB, both use a temporary file in
+    ///   `state_dir`. If sorting moves a row among those already loaded, reset.
+    /// - Records after the cut-over may have been deleted from the topic. A partition passes if it still has an older
+    ///   record, is compacted, or has a `retention.ms` that covers the cut-over. Each task checks this again when it
+    ///   reaches the topic.
+    /// - Recent keys of the topic are in other partitions than their history, and a store depends on that. Call
+    ///   `repartition()`, or give each row its partition. An empty topic cannot be checked.
+    /// - The input ends before the cut-over, and the topic has a record in between. Supply a longer export.
+    ///
+    /// The last case is only a warning under `StreamsBuilder::new()` or with `Risk::MissingHistory`. There is also a
+    /// warning if the records in between may have been deleted. Rolling features then count as complete only from the
+    /// cut-over.
+    ///
+    /// # Processing
+    ///
+    /// - Stores, windows, timers, processors, `peek` and dead letters work as usual. Errors and dead letters have
+    ///   offsets of the history topic.
+    /// - The task's clock decides whether an output is skipped, not the timestamp of the result. A table that goes to a
+    ///   skipping `to` has no record cache.
+    /// - A record from before the cut-over that arrives after the start is dropped as late, with a warning. This
+    ///   includes the messages of a [`source`](Self::source).
+    /// - Requests in the history get no replies. A retry whose first attempt is in the topic before the cut-over is not
+    ///   counted again, and gets an error reply. Under `new()`, an ID that was used again after its retention counts
+    ///   only once.
+    /// - Global tables and read-only stores cannot have history. `join_global` drops history from before the first
+    ///   version of a versioned global table, so an exact topology rejects it. Use `left_join_global`. Alternatively,
+    ///   write the earlier versions with their own timestamps before you set `LogAppendTime`, and accept
+    ///   `Risk::MissingHistory`.
+    /// - The simulator takes the history from its input.
+    ///
+    /// # Removing the history
+    ///
+    /// Once the application is ready, you can remove `history_before`, also in a rolling deployment. You may then
+    /// delete the history topics, and `APP-millstream-positions` unless the application has a [`source`](Self::source).
     pub fn history(mut self, topic: impl Into<String>, input: impl Input) -> Self {
         let (topic, inputs) = (topic.into(), self.histories.0.get_mut());
         let bind = move |topology: &Topology| Source::new(topology, &topic, input);

@@ -52,6 +52,39 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 /// name that no row has is an error.
 /// Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
 /// The files are opened, and the options checked, when the first row is read.
+///
+/// # Columns
+///
+/// A column with the exact name of a field is preferred. In a struct with `#[serde(flatten)]`, names must match exactly
+/// or be given with [`column`](Self::column). If JSON comes from a pipe, every row must have the names in the options.
+///
+/// Only the columns that `V` needs are decoded. Values are converted to the field's type: a decimal to `f64`, an
+/// integer to `String`, and `1` or `yes` to `bool`. A Parquet UUID is read as text, unless the field is bytes.
+///
+/// # Detected forms
+///
+/// - Encoding: UTF-8 and UTF-16, with or without a byte-order mark, and gzip.
+/// - Lines: LF, CRLF and CR, line breaks in quotes, empty rows, and titles above the header.
+/// - Numbers: `1234.5`, `1234,5`, `1.234,5`, `1,234.5`, `1 234,5` and `1e-5`. The column's first 200 rows decide what
+///   `1.234` means, also in a text column of Parquet.
+/// - Currency: `$-5`, `-$5` and `5 €` in CSV and Parquet, if that is the only sign in the column's first 200 rows of
+///   the file. Another sign is a bad row.
+/// - Null: an empty field, `NULL`, `null` and `\N`. For a number, boolean or time outside nested and flattened structs,
+///   also `NA`, `N/A`, `n/a`, `#N/A` and `<NA>`.
+/// - Times: see [`Timestamp`].
+///
+/// # Errors and limits
+///
+/// A bad row goes to the deserialization handler with its file, line and column, but never its value. JSON with more
+/// than 32 levels is a bad row. The following end the input:
+///
+/// - An ambiguous date, time unit or decimal mark, or a missing column in a file that has rows.
+/// - A missing header, or a row above the header that looks like data.
+/// - A truncated file. Uncompressed text that is cut between rows, or in the last unquoted field of CSV, looks
+///   complete.
+/// - A text row over 8 MiB, over 10,000 columns, or over 256 files that overlap without [`sort`](Self::sort).
+///
+/// Parquet is decoded 4,096 rows at a time, whatever their size. Brotli is not supported.
 #[must_use]
 pub struct FileInput<V, K = String> {
     pattern: PathBuf,
@@ -68,6 +101,18 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// Reads a file, the files in a directory, or those that match a pattern such as `2025/**/*.csv.gz`.
     ///
     /// The extension selects the format. Each file must be in time order; files that overlap are merged.
+    ///
+    /// In every format, a directory such as `terminal=7/` in a file's path is a column, unless the file has a column of
+    /// that name.
+    ///
+    /// A pattern reads what it matches. A directory is checked, so that no data is missed or read twice:
+    ///
+    /// - Hidden files, `_SUCCESS`, `_temporary/`, documents, scripts and checksums are ignored.
+    /// - Uncompressed text parts of zero bytes beside other parts are ignored, also by a pattern.
+    /// - Parts without an extension are read if you name the format, as in `Parquet::open`.
+    /// - Anything else that may be data is an error, such as `feb.zip`, `_a.csv` or `a.csv.1`.
+    /// - Parquet beside text, or one name with two extensions, is an error. A named format ignores the other formats.
+    /// - A Delta, Hudi or Iceberg table, or the output of a Spark stream, is an error. Export the table instead.
     pub fn open(pattern: impl AsRef<Path>) -> Self {
         Self::new(pattern.as_ref(), None)
     }
@@ -108,6 +153,9 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
 
     /// Reads the key from a column, which need not be a field of `V`. An empty value is a null key.
     /// A text key such as `4.11111E+15` ends the input, because it has lost digits.
+    ///
+    /// A `String` key keeps the `.0` of `17850.0`, with one warning. [`key`](Self::key) gets a field without these
+    /// checks.
     pub fn key_column(mut self, name: impl Into<String>) -> Self
     where
         K: DeserializeOwned,
@@ -184,6 +232,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Reads a field from a column with another name.
+    ///
+    /// The column is then required, even if the field is an `Option` or has a default.
     pub fn column(mut self, field: impl Into<String>, column: impl Into<String>) -> Self {
         let (field, renamed) = (field.into(), &mut self.decoder.settings.column_by_field);
         renamed.retain(|(other, _)| *other != field);
@@ -218,6 +268,9 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
 
     /// Sets how CSV fields are quoted. The default is [`Quoting::Doubled`]. Text after a closing quote ends the input
     /// if its field is read, or if its row spans lines or differs from the header in width.
+    ///
+    /// A stray quote that starts a field and one that ends a later field of that column are valid CSV, and join the
+    /// lines between them. Set [`Quoting::None`] for such files.
     pub fn quoting(mut self, quoting: Quoting) -> Self {
         self.decoder.settings.quoting = quoting;
         self
@@ -226,6 +279,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// Names the columns of CSV without a header. An empty name skips its column. Together with
     /// [`header_line`](Self::header_line), the names replace that line. Reading fails if their number fits no row,
     /// or if the first row looks like a header. `header_line(0)` declares that row to be data.
+    ///
+    /// To read `a::b`, set `delimiter(':')` and skip the empty column.
     pub fn column_names(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.decoder.settings.column_names = Some(names.into_iter().map(Into::into).collect());
         self

@@ -64,6 +64,19 @@ enum State {
 ///
 /// Each field of `V` is a column. A value without fields is written to the column `value`. A tombstone has only nulls.
 /// The rows go to a hidden temporary file, which replaces the target only when the replay has succeeded.
+///
+/// | Rust type | Parquet | CSV |
+/// |---|---|---|
+/// | integers, floats | 64 bits | numbers |
+/// | `Timestamp` | timestamp in milliseconds, UTC | ISO 8601 |
+/// | struct, tuple, map | struct; separate columns with `#[serde(flatten)]` | columns such as `shop.name` |
+/// | `Vec` | list | JSON text |
+///
+/// - Columns follow the values. If one appears or gets its type after many rows, the earlier rows are rewritten. A
+///   column that is always null has Parquet's null type, unless it is a rolling feature. Without any record, the fields
+///   are unknown, so the file has a `value` column.
+/// - JSON Lines has `null` for NaN and infinity. Without rows it is an empty file, which pyarrow and Polars reject.
+/// - The temporary file is `.millstream-*.tmp` in the target's directory. It remains if the process is killed.
 #[must_use]
 pub struct FileOutput<V, K = String> {
     path: PathBuf,

@@ -8,16 +8,30 @@ pub enum RequestError {
     /// The client has reached its limit of pending requests or bytes. The request was not sent.
     Overloaded,
     /// The timeout expired before the request left the client. This attempt will never be processed.
+    ///
+    /// A partition that has acknowledged nothing for 500 ms gets no further requests.
     NotSent(String),
     /// The timeout expired after the request was sent. The request may have been processed, or may be processed later.
     /// To get its reply, send it again with the same key and ID.
+    ///
+    /// The application may be stopped, slow or rebalancing. If it does not allow the client's reply topic, it sends its
+    /// error to the default topic, and the client sees this timeout.
     Unknown(String),
     /// The request is invalid, too large or past its deadline, or reuses an ID with another value. It was not processed.
+    ///
+    /// It is invalid if it is unreadable, is beyond `max_ahead`, or has an invalid ID, timestamp or reply partition.
+    /// Its ID can be used again. The application logs it, and counts it as a dropped record with the reason
+    /// `deserialization`.
     Rejected(String),
     /// The request was processed and may have changed state, but an operator dropped it, so there is no reply. A retry
     /// fails in the same way.
+    ///
+    /// A failed operator or an oversized reply also causes this. A corrected request needs a new ID, so the operators
+    /// before the failed one count both requests.
     NoResult(String),
     /// The request was processed, but the client's serde cannot read its reply.
+    ///
+    /// After a deployment, a retry can get a stored reply of the earlier type.
     UnreadableReply(String),
 }
 

@@ -167,6 +167,12 @@ pub struct Request<K, V, R> {
 impl<K, V, R> Request<K, V, R> {
     /// Sets an idempotency ID of 1 to 256 bytes. Any process can then repeat the request with the same key and ID: it
     /// is processed once, and every attempt gets the same reply. Default: no ID, so each attempt is a new request.
+    ///
+    /// An exact topology rejects a retry with another value. Values are compared by a hash of their bytes. With a JSON
+    /// serde, white space, the order of fields and null fields do not count.
+    ///
+    /// Up to 16 retries of one request can wait for its result. A further one replaces the oldest, which times out.
+    /// With `commit_when_idle`, a waiting retry can get the result 50 ms later than the first attempt.
     pub fn id(mut self, id: impl AsRef<[u8]>) -> Self {
         self.id = Some(id.as_ref().to_vec());
         self
@@ -180,12 +186,18 @@ impl<K, V, R> Request<K, V, R> {
 
     /// Sets the time after which the application [rejects](RequestError::Rejected) the request instead of counting it,
     /// as after an outage. A retry of a counted request still gets its reply. Default: none.
+    ///
+    /// A request from before the application's first start or last reset is judged only by its arrival, with a warning.
+    /// Otherwise a reset would count none.
     pub fn deadline(self, deadline: SystemTime) -> Self {
         let ms = deadline.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         self.header(DEADLINE, i64::try_from(ms).unwrap_or(i64::MAX).to_string())
     }
 
     /// Adds a record header, such as `traceparent`.
+    ///
+    /// `traceparent`, `tracestate`, `baggage`, `b3`, `X-B3-*` and `uber-trace-id` are copied to the reply, up to 8 KiB
+    /// each. A retry that waits for the result gets those of the first attempt.
     pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         if let Ok(message) = &mut self.message {
             message.headers.push((name.to_owned(), Some(value.as_ref().to_vec())));
