@@ -1,4 +1,18 @@
 //! Sources and sinks for Millstream. Each system has a cargo feature.
+//!
+//! # URLs and TLS
+//!
+//! Percent-encode special characters. Logs and errors show a URL without its credentials and parameters. An unknown
+//! parameter, a wrong password or an untrusted certificate fails start-up.
+//!
+//! TLS always verifies the server's certificate and name, by default against the system's certificates. A self-signed
+//! one needs `basicConstraints=CA:FALSE`. These parameters name PEM files, which each new connection reads again:
+//!
+//! | Parameter | Also spelled | File |
+//! |---|---|---|
+//! | `ca_file` | `sslrootcert`, `cacertfile` | The certificates to trust instead |
+//! | `cert_file` | `sslcert`, `certfile` | The client's certificate chain |
+//! | `key_file` | `sslkey`, `keyfile` | Its private key, without a password |
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "activemq")]

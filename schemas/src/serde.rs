@@ -111,6 +111,10 @@ enum IdSource {
 /// A serde that tags each record with its schema ID. Created by [`SchemaRegistry`].
 ///
 /// State stores and changelogs use the same format. [`state_subject`](Self::state_subject) describes their subject.
+///
+/// A record goes to the deserialization handler if its schema ID is missing or unknown, or if it does not fit the type.
+/// An incompatible schema, a missing reference or wrong credentials stop the task without calling a handler. A registry
+/// that is unreachable or returns 5xx is retried for `retry_timeout` first.
 pub struct SchemaSerde<F: Format> {
     registry: SchemaRegistry,
     pub(crate) format: F,
@@ -168,6 +172,10 @@ impl<F: Format> SchemaSerde<F> {
     ///
     /// By default, the serde first looks for its schema under the type's name, and under the subject of the topic that
     /// it reads. If the schema is not registered there, a running application uses `APPLICATION-TYPE-state`.
+    ///
+    /// So does a client with an `application_id`. Elsewhere, as in a test driver, a serde that has read from a topic
+    /// uses `millstream-HASH-TYPE-state`, one per schema. Any other uses the type's full name, which other applications
+    /// and producers may also use.
     #[must_use]
     pub fn state_subject(mut self, subject: &str) -> Self {
         self.state_subject = Some(subject.to_owned());

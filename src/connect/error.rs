@@ -10,7 +10,7 @@ pub enum ConnectErrorKind {
     Unavailable,
     /// The runtime finds out which record of the batch was rejected, and passes it to the production exception handler.
     Rejected,
-    /// The runtime stops the instance.
+    /// The runtime stops the instance, or [pauses](super::SinkOptions::pause_on_failure) the partition of a sink.
     Fatal,
 }
 

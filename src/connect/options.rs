@@ -71,6 +71,9 @@ impl SourceOptions {
     /// Writes split `i` to partition `i` instead of partitioning by key, so that each partition is in time order even if one
     /// split is behind the others. The topology must call `repartition()` before it groups or joins by key. Start-up fails if
     /// the topic has too few partitions.
+    ///
+    /// Without this option, several splits that hold back event time fail the start-up of an exact topology. Any other
+    /// ordered topology logs a warning.
     pub fn partition_per_split(mut self) -> Self {
         self.partition_per_split = true;
         self
@@ -97,6 +100,13 @@ impl SourceOptions {
 
     /// Sets how far out of order messages may arrive. A message may be this much older than an earlier message of its
     /// split or, once the source has caught up, than the wall clock. Event time is held back this long. Default: 1 s.
+    ///
+    /// Each split commits a *watermark*: its highest timestamp, or the clock once it has caught up, minus this
+    /// duration. In an idle partition of the topic, time does not advance beyond the lowest watermark. Results then
+    /// take this duration plus up to 0.5 s, if that is longer than `max_delay`.
+    ///
+    /// A watermark never decreases, and stays where it is while the split is unreachable. A slow clock delays results.
+    /// After the clock jumps ahead, the watermark holds nothing back until that time has come.
     pub fn max_disorder(mut self, disorder: Duration) -> Self {
         self.max_disorder = disorder;
         self
@@ -111,6 +121,20 @@ impl SourceOptions {
 
     /// Writes invalid messages, and messages that Kafka rejects, to this topic and acknowledges them. By default such a
     /// message stops the instance.
+    ///
+    /// Each restart then uses up a delivery. So that the message is not deleted, its fourth delivery from a RabbitMQ
+    /// quorum queue, or from an SQS queue with a redrive policy, stalls the source instead.
+    ///
+    /// A dead letter is written in the transaction of its batch, with these headers:
+    ///
+    /// | Header | Content |
+    /// |---|---|
+    /// | `__streams.errors.message`, `__streams.errors.source` | The reason and the split |
+    /// | `millstream.message.id`, `millstream.message.timestamp` | The message's own ID and time |
+    /// | `millstream.message.key` | The message's own key, if an option has replaced it |
+    /// | `millstream.payload.omitted` | The parts that an oversized dead letter omits |
+    ///
+    /// A value that the topology cannot deserialize goes to the topology's handler instead.
     pub fn dead_letter_topic(mut self, topic: impl Into<String>) -> Self {
         self.dead_letter_topic = Some(topic.into());
         self
@@ -118,6 +142,9 @@ impl SourceOptions {
 
     /// Pauses the source while the application's lag on the source's topic exceeds this many records. The lag is
     /// checked twice a second. Default: no limit.
+    ///
+    /// In an ordered topology, one batch passes every 3 s while the lag does not change, because tasks may be waiting
+    /// for it.
     pub fn max_lag(mut self, records: u64) -> Self {
         self.max_lag = Some(records);
         self
@@ -174,6 +201,8 @@ impl SinkOptions {
 
     /// Limits the connections that the partitions of this sink share in one instance. Zero fails start-up. Default:
     /// [`Sink::max_connections`].
+    ///
+    /// That is 4 for the adapters of `millstream-connectors`.
     pub fn max_connections(mut self, connections: usize) -> Self {
         self.max_connections = connections;
         self
@@ -181,6 +210,8 @@ impl SinkOptions {
 
     /// Sets whether a failure that would stop the instance, such as a rejected record, only pauses its partition of the sink.
     /// The partition reports the error and retries at least every 5 s. Default: `true` only for an exact topology.
+    ///
+    /// While it retries a rejected record, it calls the handler once a minute, and writes no dead letter.
     pub fn pause_on_failure(mut self, pauses: bool) -> Self {
         self.pauses_on_failure = Some(pauses);
         self

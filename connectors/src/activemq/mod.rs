@@ -25,6 +25,41 @@ const URL: UrlFormat = UrlFormat {
 ///
 /// let payments = ActiveMq::queue("amqps://broker.example:5671", "payments");
 /// ```
+///
+/// # Messages
+///
+/// JMS applications can keep OpenWire. To consume what the sink sends, they need `transport.transformer=jms` in the URI
+/// of the AMQP connector. Otherwise ActiveMQ Classic gives them the encoded AMQP message.
+///
+/// - The key is the message group, `JMSXGroupID`. The sink also puts a key that is not UTF-8 in the property
+///   `millstream_key`, as Base64.
+/// - The timestamp is `JMSTimestamp`, and a tombstone is a message without a body.
+/// - Headers are properties. The `jms` transformer turns one that is not UTF-8 into escaped text. The source adds
+///   `correlation_id`, `reply_to` and `type`.
+/// - The control headers are `JMS*`, `AMQ_*`, `_AMQ*`, `__AMQ*`, `scheduledJobId`, `redeliveryDelay` and
+///   `originalExpiration`.
+///
+/// # As a source
+///
+/// - The source must be the only consumer. AMQP does not report the length of a queue, so the source has no lag metric.
+///   It has caught up after half a second without a message. `until_caught_up` also accepts half a second with only
+///   messages from after the call, by the publishers' clocks.
+/// - It recognizes a redelivery by its message ID. A message can be stored twice if its publisher sends the ID again
+///   more than a minute after its acknowledgement, or if a paused owner holds it for over a day.
+/// - A `MapMessage` or `StreamMessage` is invalid, and its dead letter has the AMQP encoding of the body.
+/// - The client withholds the bytes of a message that it cannot decode. The source writes an empty dead letter and
+///   rejects the message, so the broker's dead-letter policy applies.
+/// - A frozen owner holds its messages until the broker's idle timeout, 30 seconds by default. Allow that much with
+///   `max_disorder`.
+///
+/// # As a sink
+///
+/// - The sink sends persistent messages, and waits until the broker has accepted them. A failure can repeat a message,
+///   with the same ID.
+/// - ActiveMQ Classic does not announce its size limit, and closes the connection for a larger message. The sink
+///   confirms that on a temporary queue, passes the record to the production handler, and may repeat the earlier
+///   records of its batch. To avoid that, or if the user may not create temporary queues, set the URL's parameter
+///   `max_message_bytes` a little below `wireFormat.maxFrameSize`.
 #[derive(Clone, Debug)]
 pub struct ActiveMq {
     queue: Result<Queue, ConnectError>,

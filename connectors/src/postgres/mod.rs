@@ -23,6 +23,42 @@ use crate::endpoint::Server;
 ///
 /// Each record is applied once: a transaction writes a batch together with its offset, in the table `millstream_offsets`
 /// of the same schema. The sink creates that table if it is missing.
+///
+/// # Columns
+///
+/// | JSON | Column |
+/// |---|---|
+/// | A number or a boolean | A numeric type, with all digits; `boolean` |
+/// | A string | Any type that PostgreSQL parses from it, such as `numeric`, `uuid`, `timestamptz` or an enum |
+/// | An integer | `timestamp` or `timestamptz`, as milliseconds since the epoch |
+/// | An array | An array; `bytea` from a `Vec<u8>` |
+/// | Anything | `json`, `jsonb` |
+///
+/// `null` clears a column. Fields never set the primary key. A `bytea` key takes the bytes of the record's key.
+///
+/// A value of the wrong type, a violated constraint or a field without a column sends the record to the production
+/// handler. The error names the column or constraint. `ignore_unknown_fields()` accepts further fields. Columns can be
+/// added or changed while the sink runs, because each write checks them. Triggers may see only the last of several
+/// close changes to a row.
+///
+/// # Permissions
+///
+/// The user needs `SELECT`, `INSERT`, `UPDATE` and `DELETE`. To create the offset table in advance, run
+/// `CREATE TABLE millstream_offsets (name text PRIMARY KEY, topic_id text NOT NULL, next_offset bigint NOT NULL)`.
+/// Records can repeat if one of its rows is deleted.
+///
+/// # Connections
+///
+/// The partitions of an instance share four connections, unless you set `SinkOptions::max_connections`. A write waits
+/// for a lock for the session's `lock_timeout`, or 30 s without one, and is then retried on the same connections. An
+/// abandoned statement is cancelled.
+///
+/// With several hosts, as in `postgres://app@first,second:5433/shop`, the sink uses the first that accepts writes.
+/// `connect_timeout` limits the wait for each, to 15 seconds by default. `target_session_attrs` can be `read-write`,
+/// `primary` or `any`.
+///
+/// The URL also takes `application_name`, `options` and `channel_binding`. Without `sslmode` or a certificate file, the
+/// connection is not encrypted. `require` and `verify-ca` act as `verify-full`, and `prefer` and `allow` are rejected.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Postgres {

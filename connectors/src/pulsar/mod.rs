@@ -32,6 +32,37 @@ const URL: UrlFormat = UrlFormat {
 /// let payments = Pulsar::topic(url, "bank/cards/payments").subscription("fraud");
 /// let alerts = Pulsar::topic(url, "bank/cards/alerts");
 /// ```
+///
+/// # Messages
+///
+/// | Record | Message |
+/// |---|---|
+/// | Key | The key, in Base64 if it is not UTF-8 |
+/// | Tombstone | An empty payload, as in Pulsar's compaction |
+/// | Timestamp | The event time, or else the publish time |
+/// | Headers | The properties, which must be text |
+///
+/// The sink adds the property `millstream_id`, and omits those of retry topics, such as `RECONSUMETIMES`. A failure can
+/// repeat a message, even with the broker's deduplication.
+///
+/// The sink sends a key to the partition that the Java producer would choose, and uses new partitions within 5 s. It
+/// may create its topic, as the broker's policy allows.
+///
+/// Payloads are copied as bytes. If a message has a schema, the source puts its version in the header
+/// `millstream.pulsar.schema_version`. The sink declares no schema, so start-up fails on a topic that has one under
+/// `schemaValidationEnforced`.
+///
+/// # The client
+///
+/// Building the client needs a C compiler and `protoc` (Debian: `protobuf-compiler`). To compile `protoc` with CMake
+/// instead, add `pulsar = { version = "6", default-features = false, features = ["protobuf-src"] }` to your
+/// dependencies.
+///
+/// - Client certificates and OAuth are not supported. Each login reads `token_file` again.
+/// - It trusts Mozilla's CA certificates besides `ca_file`. It uses the process's rustls provider, which the adapter
+///   installs if there is none.
+/// - It logs received payloads at the level `debug` and credentials at `trace`. Start-up fails if that would happen, so
+///   keep the target `pulsar` at `info`.
 #[derive(Clone, Debug)]
 pub struct Pulsar {
     topic: Result<Topic, ConnectError>,
@@ -39,6 +70,14 @@ pub struct Pulsar {
 }
 
 /// An exclusive subscription to a topic of Pulsar, as a source. Each partition is a split.
+///
+/// - The topic must exist. The source stops if it gains partitions, because only a restart adds splits.
+/// - The source stores the last message ID with each batch. If you rename the source, it continues its subscription. It
+///   has no lag metric.
+/// - It cannot read Snappy or zlib from Java producers. The source stops at such an entry, even with a dead-letter
+///   topic, because it could not keep the content. LZ4 and zstd work.
+/// - A chunked or encrypted message is invalid, and its dead letter has the encoded `MessageMetadata` in the header
+///   `millstream.pulsar.metadata`. If it is also compressed or batched, the source stops.
 #[derive(Clone, Debug)]
 pub struct PulsarSubscription {
     pulsar: Pulsar,
@@ -89,6 +128,9 @@ impl Pulsar {
 impl PulsarSubscription {
     /// Reads the latest message of each key from the compacted part of the topic, and then all later messages. By default,
     /// the source reads the original messages, so it lacks the keys that only compaction has kept.
+    ///
+    /// With this option, it misses the earlier values and the tombstones that compaction removes before they are read.
+    /// It also skips a batched message without key, payload and properties.
     #[doc(alias = "readCompacted")]
     #[must_use]
     pub fn read_compacted(mut self) -> Self {

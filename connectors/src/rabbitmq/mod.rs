@@ -20,6 +20,9 @@ use crate::endpoint::Server;
 ///
 /// The URL is `amqp://user:password@host:5672/vhost`, or `amqps://` for TLS. Without credentials in it, they are read from
 /// `AMQP_USER` and `AMQP_PASSWORD`, and default to `guest`. `auth_mechanism=external` logs in with the client certificate.
+///
+/// The URL also takes `heartbeat`, 10 seconds by default. A queue fails over only after the server has missed the
+/// heartbeats of its previous owner.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct RabbitMq;
@@ -49,6 +52,18 @@ impl RabbitMq {
 ///
 /// A message is identified by its `message_id`, and its key is the routing key. Its time is the header `timestamp_in_ms`,
 /// or else the property `timestamp`.
+///
+/// - `timestamp` may be in seconds or milliseconds. Headers, `content_type`, `content_encoding`, `correlation_id`,
+///   `reply_to` and `type` become record headers.
+/// - The source waits while the queue has another consumer. It rejects a RabbitMQ stream that has messages.
+/// - A message can be stored twice if its publisher sends the ID again more than a minute after its acknowledgement, or
+///   if a paused owner holds it for over a day.
+/// - A message whose routing key, property or header name is not UTF-8 is invalid. Its dead letter has the body, and
+///   the encoded exchange, routing key and properties in the header `millstream.amqp.unreadable`. It has no ID, so a
+///   failure can repeat it. To receive such messages, the source relays its connection through loopback once a
+///   connection has failed.
+/// - Give a quorum queue a dead-letter exchange on RabbitMQ 4. It drops a message after 20 deliveries, and each restart
+///   of the source uses up one of every prefetched message. Retries during a Kafka outage use up none.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct RabbitMqQueue {
@@ -60,6 +75,8 @@ pub struct RabbitMqQueue {
 
 impl RabbitMqQueue {
     /// Limits the unacknowledged messages, which are all in memory. The default is 16,000; lower it for large messages.
+    ///
+    /// This also limits the size of a commit.
     pub fn prefetch(mut self, messages: u16) -> Self {
         self.prefetch = messages;
         self
@@ -99,6 +116,13 @@ impl Source for RabbitMqQueue {
 ///
 /// A failure can repeat messages, with the same `message_id`. A message that no queue takes is rejected. A tombstone is an
 /// empty message with the header `tombstone`.
+///
+/// - A message that is too large is rejected too.
+/// - The sink retries while a queue is full or the server blocks publishers. RabbitMQ does not say which queue is full,
+///   so the other queues of the exchange get the message again.
+/// - The control headers are `CC`, `BCC`, `x-acquired-count`, `x-cache-ttl`, `x-death`, `x-deduplication-header`,
+///   `x-delay`, `x-delivery-count`, `x-received-from`, `x-first-death-*`, `x-last-death-*`, `x-shovelled*` and
+///   `x-stream-*`.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct RabbitMqExchange {

@@ -26,6 +26,14 @@ const TOMBSTONE: &str = "tombstone";
 /// read from `REDIS_USERNAME` and `REDIS_PASSWORD`. Redis Cluster and Sentinel are not supported.
 ///
 /// Each record is applied once: one transaction writes a batch and its offset, in a key `millstream:offsets:*`.
+///
+/// - Records can repeat if that key is deleted or evicted. It has no time to live, so the `volatile-*` eviction
+///   policies keep it.
+/// - Of several close changes to a key, only the last may be written.
+/// - The user of any Redis sink needs `EVAL`, `GET`, `TYPE`, `@transaction`, `@write` and access to the offset keys.
+///   With a database number, it also needs `SELECT`.
+/// - A record that exceeds `proto-max-bulk-len` or `client-query-buffer-limit` goes to the production handler, if the
+///   user may run `CONFIG GET`.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Redis {
@@ -128,11 +136,18 @@ impl Sink for Redis {
 /// A Redis stream, created by [`Redis::stream`].
 ///
 /// As a source, it reads an existing stream from its start, without a consumer group, and deletes nothing. A message has
-/// the time of its entry ID. Entries that are trimmed or deleted before they are read go to the error handler, as one
-/// message without a body.
+/// the time of its entry ID.
 ///
 /// As a sink, it appends each record once. An entry has the fields `key`, `timestamp`, `value` (or else `tombstone`), and
 /// `header:NAME` for each header.
+///
+/// The source needs `TYPE`, `XINFO`, `XRANGE`, `XREAD` and `@transaction`, and `SELECT` with a database number. In a
+/// backlog, it fetches one further batch ahead.
+///
+/// If entries are trimmed or deleted before they are read, or the stream is deleted, the source stops with their
+/// number. With a dead-letter topic, it records the loss there and continues. If Redis returns to an earlier state of
+/// the stream, as after a crash, the source logs a warning and continues. It can miss a new entry whose ID is not above
+/// the last one read. Entries that are added again after a rollback or a deletion can be stored twice.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct RedisStream {
@@ -159,6 +174,8 @@ impl RedisStream {
 
     /// Treats the whole entry as the value, instead of one field. A source makes a JSON object of strings. A sink writes
     /// only the fields of a JSON object, as [`Redis::hashes`] does, and `key` and `tombstone` for a tombstone.
+    ///
+    /// The source then stores no headers, but `key_header` and `time_header` can name any field.
     pub fn json(mut self) -> Self {
         self.layout = Layout::Json;
         self

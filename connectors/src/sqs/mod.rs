@@ -33,6 +33,36 @@ const CONCURRENCY: usize = 16;
 ///
 /// let payments = Sqs::queue("https://sqs.eu-west-1.amazonaws.com/123456789012/payments.fifo");
 /// ```
+///
+/// # As a source
+///
+/// - It needs `sqs:GetQueueAttributes`, `sqs:ReceiveMessage`, `sqs:DeleteMessage` and `sqs:ChangeMessageVisibility`.
+/// - The key is the attribute `millstream_key`, or else the message group. The time is `SentTimestamp`, the ID is
+///   `MessageId`, and attributes become headers.
+/// - A message is stored twice if SQS keeps two sends of it, or if a standard queue repeats a deleted message after
+///   more than two visibility timeouts.
+/// - A standard queue has no order, so its disorder can span a whole backlog. The lag, and whether the source has
+///   caught up, come from the queue's approximate counts. While messages are delayed, `until_caught_up` waits for the
+///   queue's `DelaySeconds`, or for up to 15 minutes if it has none.
+/// - A FIFO queue delivers about ten messages of a group per commit, so it needs many groups to be fast. The source has
+///   at most four requests in flight, and a commit has at most 80 messages.
+///
+/// # As a sink
+///
+/// - It needs `sqs:GetQueueAttributes` and `sqs:SendMessage`.
+/// - It sets the attributes `millstream_key`, `millstream_timestamp` and `millstream_id`. Headers can add at most
+///   seven, none of them empty. `AWS.*` and `Amazon.*` are control headers.
+/// - A tombstone, an empty value or a record that SQS cannot hold goes to the production handler.
+/// - In a FIFO queue, the key is also the group, hashed if it is not a valid one. `millstream_id` is the deduplication
+///   ID, so SQS drops a repeat within five minutes.
+/// - A FIFO sink keeps the order of a key, unless SQS fails one entry of a request and accepts a later one.
+///
+/// # Requests
+///
+/// - Up to 16 requests of ten messages are in flight, in a sink for each of its `max_connections`. An idle source makes
+///   two requests per second.
+/// - The HTTP client logs its requests at the level `trace`. Start-up fails if the target `ureq_proto::util` has that
+///   level.
 #[derive(Clone, Debug)]
 pub struct Sqs {
     endpoint: Result<Endpoint, ConnectError>,

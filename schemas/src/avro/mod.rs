@@ -36,6 +36,18 @@ use schema::{Id, Kind, Types};
 use variants::MatchMode;
 
 /// The Avro format for values of type `T`.
+///
+/// Each pair of writer's and reader's schemas is resolved once, as the specification describes: aliases, defaults,
+/// promotions, and union branches by name. Errors name the field. These cases differ from Java:
+///
+/// - A union branch is never read as another record that happens to have the same fields.
+/// - Names of records, enums and fixed types are ignored where only one type is possible.
+/// - A decimal with another scale, or a time in another unit, is converted exactly or fails.
+/// - Decimals and UUIDs resolve to and from `string` as text.
+/// - A value that fits also resolves from `long` to `int`, `double` to the nearest `float`, `string` to an enum,
+///   `bytes` or `string` to `fixed`, `fixed` to `string`, an array to `bytes`, and a map to a record.
+///
+/// Outside these cases, Java Avro 1.12.2 agrees on the 10,000 random pairs of `tests/java/AvroPairs.java`.
 pub struct Avro<T> {
     schema: Schema,
     referenced_schemas: Vec<(String, Schema)>,

@@ -80,6 +80,12 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     ///
     /// Serialization fails if the logical type cannot represent a value exactly.
     ///
+    /// - Excess decimal places, NaN, infinity and integers beyond `int64` are errors that name the field. State can
+    ///   hold any `u64`.
+    /// - The two `postgres` types can carry NaN and infinity.
+    /// - A field that the type does not deserialize is not in the schema, so sinks ignore it.
+    /// - Tuples, enums with values, flattened structs and field aliases are not supported.
+    ///
     /// ```
     /// use millstream::dsl::serde::Serde;
     /// use millstream_schemas::connect_json;

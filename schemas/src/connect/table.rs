@@ -58,6 +58,9 @@ impl DebeziumTables for StreamsBuilder {
 
 /// [`debezium_table`](DebeziumTables::debezium_table) with options.
 ///
+/// A change without a key is an error. The table keeps its rows after a `TRUNCATE`. An exact topology passes that event
+/// to the deserialization handler, and any other logs a warning.
+///
 /// ```
 /// use millstream::prelude::*;
 /// use millstream_schemas::DebeziumTable;
@@ -138,6 +141,10 @@ where
     ///
     /// This adds the store `NAME-columns` (`TOPIC-columns` for an unnamed table). It holds a copy of each row, and the
     /// keys of deleted rows.
+    ///
+    /// Use it from the connector's snapshot onwards. It recognizes only Debezium's default placeholder, which the serde
+    /// `debezium` passes on unchanged. Use `REPLICA IDENTITY FULL` instead if primary keys or column types change, or
+    /// for large `float8[]` columns, for which Debezium 3.7.1 sends null.
     pub fn keep_unchanged_columns(mut self) -> Self {
         self.layout.keep_unchanged = true;
         self

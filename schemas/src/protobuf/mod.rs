@@ -35,6 +35,10 @@ impl SchemaRegistry {
     /// `protoc --include_imports --descriptor_set_out` or `prost_build::Config::file_descriptor_set_path`. Use
     /// `enable_type_names()` so that `prost-build` implements [`Name`](prost::Name).
     ///
+    /// Imports are registered as references, except those in `google/protobuf/` and `google/type/`.
+    /// `confluent/meta.proto` and `confluent/type/decimal.proto` need no subject with `never_register()`, and may be
+    /// missing from the descriptors.
+    ///
     /// # Errors
     /// Fails if the descriptors are invalid or do not contain the message.
     pub fn protobuf<T>(&self, descriptors: &[u8]) -> Result<SchemaSerde<Protobuf<T>>, RegistryError>

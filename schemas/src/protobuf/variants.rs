@@ -39,6 +39,9 @@ impl<E> Default for ProtobufEnum<E> {
 
 impl<E: 'static> ProtobufEnum<E> {
     /// Adds a message type. `wrap` constructs its enum variant. `unwrap` returns the message of such a variant.
+    ///
+    /// Start from `ProtobufEnum::default()`, and add each type as in
+    /// `.variant(orders, Event::Order, |event| match event { Event::Order(order) => Some(order), _ => None })`.
     #[must_use]
     pub fn variant<T: Message + Name + Default + 'static>(
         mut self,

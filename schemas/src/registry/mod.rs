@@ -85,6 +85,31 @@ impl SchemaRegistry {
     /// assert_eq!(wrong.to_string(), "schema.registry.url: `localhost:8081` does not begin with http:// or https://");
     /// ```
     ///
+    /// # Properties
+    ///
+    /// A method on a serde overrides the property.
+    ///
+    /// | Property | Method of the builder or the serde |
+    /// |---|---|
+    /// | `basic.auth.user.info`, `bearer.auth.token` | `basic_auth`, `bearer_token` |
+    /// | `bearer.auth.credentials.source=OAUTHBEARER` | `bearer_token_provider` |
+    /// | `auto.register.schemas=false` | `never_register` |
+    /// | `use.latest.version=true` | `use_latest` |
+    /// | `key.subject.name.strategy`, `value.subject.name.strategy` | `subject` |
+    /// | `key.schema.id.serializer`, `value.schema.id.serializer` | `id_in_header` |
+    /// | `normalize.schemas`, `bearer.auth.logical.cluster`, `bearer.auth.identity.pool.id` | none |
+    ///
+    /// OAuth takes `bearer.auth.issuer.endpoint.url`, `bearer.auth.client.id`, `bearer.auth.client.secret` and
+    /// `bearer.auth.scope`. A rejected token is renewed.
+    ///
+    /// The settings for subjects, the latest version, normalization and headers do not apply to state and internal
+    /// topics. `auto.register.schemas=true` overrides `use.latest.version`. Unsupported settings that would change a
+    /// record, such as `use.schema.id` and `rule.executors`, are rejected. Others, such as `json.fail.invalid.schema`,
+    /// cause a warning.
+    ///
+    /// To work in a schema context, end the URL with `/contexts/.eu`. Alternatively, give a serde a subject such as
+    /// `:.eu:orders-value`, and a `state_subject` in the same context.
+    ///
     /// # Errors
     /// Fails if the URL is missing or a property is unsupported.
     pub fn from_properties<K: AsRef<str>, V: AsRef<str>>(settings: impl IntoIterator<Item = (K, V)>) -> Result<Self> {
