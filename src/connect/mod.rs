@@ -7,7 +7,7 @@
 //! # Writing an adapter
 //!
 //! The methods run on the application's tokio runtime and must not block. An adapter does not retry: it classifies each
-//! failure as a [`ConnectError`]. Dropping a reader or writer must cancel its call in the server. An invalid [`Message`]
+//! failure as a [`ConnectError`]. Dropping a reader or writer must end its call in the server. An invalid [`Message`]
 //! must keep its content for the dead letter. Test an adapter with `check_source`, `check_unordered_source` or
 //! `check_sink` of `millstream::testing`.
 //!

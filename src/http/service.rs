@@ -153,7 +153,7 @@ impl HttpService {
     ///
     /// | Status | Outcome |
     /// |---|---|
-    /// | 400, 404, 405, 408, 415 | `rejected`: an invalid request, an unknown topic, or a content type other than JSON |
+    /// | 400, 404, 405, 408, 415 | `rejected`: an invalid request, an unknown topic, or a wrong content type |
     /// | 413 | `rejected`: the body exceeds [`max_request_bytes`](Self::max_request_bytes) |
     /// | 422 | `no_result` |
     /// | 429 | `overloaded` |
