@@ -46,6 +46,12 @@ pub enum Command {
         watch: bool,
     },
     /// Reset an application's committed offsets, internal topics and local state.
+    ///
+    /// The plan warns about skipped records and about input that retention has deleted. If the group has expired, its
+    /// inputs are unknown: name each with --topic-from to start anywhere but earliest.
+    ///
+    /// Topics that may belong to another application (shop-eu next to shop) are kept unless you name them with
+    /// --internal-topic.
     Reset(Reset),
     /// List or replay records that an application could not process.
     #[command(subcommand)]
@@ -91,6 +97,19 @@ pub enum DeadLetters {
         values: bool,
     },
     /// Write each dead letter back to its source topic once.
+    ///
+    /// The header `millstream.replay` decides what is replayed. With `safe`, the record had no effect, and is replayed.
+    /// With `had-effects`, it may have reached a store, a sink or `for_each`. With `task-failed`, the application reads
+    /// it again on restart. These two need --force. A letter with `no-source-record`, or whose payload was omitted, is
+    /// never replayed.
+    ///
+    /// A letter without that header needs --include-unknown. If it has the header `__streams.errors.sink`, the target
+    /// of a sink rejected it. Its replay overwrites newer values of its key for every sink and consumer of the topic.
+    ///
+    /// A letter that failed after `deduplicate` passes it again, unless an async call or a buffer was in between.
+    ///
+    /// Progress is stored in offset metadata, which holds about 1,000 separate ranges of skipped letters per partition.
+    /// Letters beyond that are reported as left over.
     Replay {
         /// Selects the dead letters.
         #[command(flatten)]
@@ -127,6 +146,16 @@ pub struct Filter {
 #[derive(Subcommand, Clone, Debug)]
 pub enum Topology {
     /// Compare two topologies and report what each change does to the state.
+    ///
+    /// The command prints the verdict of each change, and exits with 1 if one is rejected or if another operator would
+    /// take over a generated store name. It does not connect to the cluster, so it assumes that every store and
+    /// repartition topic has data, and it does not know the stores that earlier versions removed. With `--json`, see
+    /// `verdicts`.
+    ///
+    /// If either file has the output of `Topology::describe()`, only names are compared. If state would be lost, the
+    /// command then prints the names that preserve it and exits with 1. A file may be UTF-8 or UTF-16, and may start
+    /// with log output. A truncated file is rejected, unless it is a description that ends exactly between two
+    /// sub-topologies.
     Diff {
         /// File with the manifest or description of the running topology.
         old: PathBuf,

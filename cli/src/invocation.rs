@@ -35,14 +35,56 @@ enum PrivateCommand {
     /// List the applications of the cluster.
     List(list::List),
     /// Print the committed records of a topic.
+    ///
+    /// It reads one partition after another. It recognizes JSON, text, big-endian numbers, windowed keys, and Avro,
+    /// Protobuf and JSON Schema with a registry, which a settings file can also name. In internal topics it omits
+    /// progress markers and unwraps ordered records, table updates, foreign-key messages, journals and the results of a
+    /// follower.
+    ///
+    /// A topic does not record its encoding, so this is a guess. `--key-format`, `--value-format` and `--window`
+    /// override it. Other bytes, such as the rows of rolling features, are printed as hexadecimal.
     Read(read::Read),
     /// Send the rows of a JSON Lines or CSV file to a topic.
+    ///
+    /// The fields of each value are sorted by name, and fractions have the precision of an `f64`. The command warns if
+    /// the topic's retention may delete the records immediately.
     Write(write::Write),
     /// Compare the results of a follower with those of the live version.
+    ///
+    /// Streams are matched by key and timestamp; among several results, equal values are matched first. Replies are
+    /// matched by correlation ID. Neither is compared from before the last promotion, nor are requests that the live
+    /// version has rejected. Of a table, only the last value of each key counts, and keys that change while the command
+    /// runs are left out.
+    ///
+    /// The range of each topic is printed. It begins after `--since`, after the cut-over of a warm start, and where the
+    /// journal, the output and the follower's results are still whole. It ends with what either version has written
+    /// when the command reads it. The other gets `--timeout` (30 s) to reach that point, or the command exits with 3.
+    /// It also exits with 3 if nothing was compared.
+    ///
+    /// It reads all retained results into temporary files (`TMPDIR`). Memory holds about 64 MiB of them, or all with
+    /// one key and timestamp.
+    ///
+    /// The record cache of a table skips other updates in each version. If its topic is not compacted, name it with
+    /// `--table`.
+    ///
+    /// Headers and partitions are not compared, except for the error of a reply. A stream whose topic has
+    /// `LogAppendTime` is rejected.
+    ///
+    /// Only `--topic` selects an output downstream of an async call that the follower skips, or a topic of `to_dynamic`
+    /// or of dead letters that the follower has never written.
+    ///
+    /// Records of other producers, and the reply to a retry that has missed its deadline, count as only live.
+    ///
+    /// If the journal does not cover a horizon, the follower's early results differ. Leave them out with `--since`.
     Compare(compare::Compare),
     /// Make a follower the live version of its service.
+    ///
+    /// The plan says if a rollback undoes corrections. If the command is interrupted, repeat it.
     Promote(versions::Promote),
     /// Stop a version that is not live, and delete its data.
+    ///
+    /// The version must not have followers. Its group and internal topics are deleted, except for
+    /// `APP-millstream-versions` and the positions topic of the first version.
     Retire(versions::Retire),
 }
 
