@@ -27,9 +27,28 @@ pub enum ErrorKind {
     #[doc(alias = "MissingSourceTopicException")]
     MissingSourceTopic,
     /// Give the topics that are joined the same number of partitions, or repartition one side.
+    ///
+    /// An exact topology also checks for *misplaced* records, which are not in the partition that murmur2 gives their
+    /// key. `Consumed::repartition()` corrects them. The check covers each source whose records reach a store or a join
+    /// before any repartition topic, including requests, history and the rows of a replay. It also covers a source that
+    /// is merged with another topic before `to`, unless `Risk::OutputOrder` is accepted. Records without a key, global
+    /// tables and async calls do not depend on the partition.
+    ///
+    /// Start-up and a dry run sample the next 200 and the last 200 offsets of each partition. They fail in these cases:
+    ///
+    /// - More than two keys are misplaced, in over 10% of a partition's sample.
+    /// - An unprocessed record is misplaced and no handler is set, except for requests and a source with history.
+    /// - Joined topics encode their keys differently.
+    ///
+    /// If the sample cannot be read, a restart continues with a warning. Tasks hash the key bytes as they arrive, so an
+    /// encoding that the sample missed causes at most a warning. A misplaced record that a handler skips is counted
+    /// under the reason `deserialization`.
     IncorrectlyPartitioned,
     /// Partitions were added to an input topic, so it has more partitions than the state was built for. The message
     /// explains how to keep the state.
+    ///
+    /// `Consumed::repartition()` also preserves the old count, unless the topic is joined. Start-up checks a sample of
+    /// the stored keys, and rejects a default partitioner that would move them.
     PartitionsAdded,
     /// The brokers are unreachable. Check `bootstrap_servers`, the network and the security settings, then restart.
     BrokerUnavailable,
@@ -56,11 +75,29 @@ pub enum ErrorKind {
     #[doc(alias = "StreamsException")]
     Processing,
     /// A record cannot be produced. Check the topic, its limits and the ACLs.
+    ///
+    /// A store update that is too large for its changelog is rejected before the store changes, and goes to the
+    /// production handler. Only that update is skipped; other effects of the record remain. A processor's `put` returns
+    /// `StateError::UpdateRejected` inside `StoreFailure::State`.
+    ///
+    /// An oversized dead letter is written without its value, and if necessary without its key and source headers. The
+    /// header `millstream.payload.omitted` lists what is missing. The source topic, partition and offset are always
+    /// kept.
+    ///
+    /// The size check has limits:
+    ///
+    /// - Records of up to 512 bytes are not checked, so keep `max.message.bytes` above 1,000.
+    /// - Without the `DESCRIBE_CONFIGS` ACL, with compression in librdkafka, or if the topic recompresses, Millstream
+    ///   learns the limit from the broker's rejections. Each costs an abort, which causes duplicates under
+    ///   at-least-once. About 20 in one commit interval stop the thread.
     Production,
     /// Another instance took over the tasks. No action is needed: the application rejoins automatically.
     #[doc(alias = "TaskMigratedException")]
     Migrated,
     /// The failure is temporary and nothing was lost. Retry the call.
+    ///
+    /// A stream thread can fail with this kind after five minutes of failed commit attempts, or after one minute of
+    /// failing to open a task.
     Retry,
     /// Another instance hosts the requested data. Query that instance.
     NotHere,

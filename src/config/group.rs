@@ -103,6 +103,14 @@ impl StreamsConfig {
     /// Sets the group protocol. By default an existing group keeps its protocol, and a new group is a streams group if
     /// the cluster supports that. An exact topology with requests gets a classic group, for its shorter session
     /// timeout. To switch, stop all instances and restart them with the other protocol. Offsets and state are kept.
+    ///
+    /// An empty group keeps its protocol too, so a broker upgrade does not change it. A killed instance remains a
+    /// member until its session times out. Until then, an instance that starts with the other protocol gets an error.
+    ///
+    /// In a streams group, the broker creates the internal topics as the application's principal. It then waits for
+    /// `group.streams.assignment.interval.ms` (1 s), which delays the first start. In a classic group, the leader
+    /// creates them, and a changed topology is also compared with that of the running members. Topic patterns need
+    /// `Classic` to be set, and find new topics within `metadata_max_age`.
     #[doc(alias = "group.protocol")]
     pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
         self.group.protocol = Some(protocol);
@@ -112,6 +120,13 @@ impl StreamsConfig {
     /// Names this instance, for example after its pod. A new instance replaces an earlier instance of the same name
     /// without waiting for the session timeout, even if the state directory was lost. If both instances are running,
     /// one is fenced and stops with a `Configuration` error. Default: only the state directory identifies an instance.
+    ///
+    /// The new instance aborts the open transactions of its predecessor. Keep `stream_threads` the same, because the
+    /// transactions of surplus threads have to time out. In a classic group, so do their sessions.
+    ///
+    /// Of two running instances with one name, normally the older stops, whatever `on_uncaught_error` returns. Both may
+    /// stop if they start together, or if they have several threads in a classic group. The processing guarantee holds
+    /// throughout. Before you add or change a name, stop the instance without `remain_in_group`.
     #[doc(alias = "group.instance.id")]
     pub fn instance_name(mut self, name: impl Into<String>) -> Self {
         self.group.instance_name = Some(name.into());
@@ -138,6 +153,13 @@ impl StreamsConfig {
     /// Sets how long the group waits for a heartbeat before it removes an instance and reassigns its tasks. Default: 45
     /// s, or 6 s for an exact topology with requests in a classic group. Brokers limit it
     /// (`group.min.session.timeout.ms`, or `group.streams.min.session.timeout.ms` for streams groups).
+    ///
+    /// An administrator can also configure a streams group directly: `kafka-configs.sh --entity-type groups` sets
+    /// `streams.session.timeout.ms` and `streams.num.standby.replicas`. An exact topology with requests logs a warning
+    /// in a streams group until this setting is given.
+    ///
+    /// In an exact topology with this setting or with requests, the other instances abort the open transaction of a
+    /// removed member. Name all instances or none, or that transaction has to time out.
     #[doc(alias = "session.timeout.ms")]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.group.session_timeout = Some(timeout);

@@ -232,6 +232,10 @@ impl StreamsConfig {
     }
 
     /// Sets the bootstrap servers, as `host:port,host:port`. Required unless a cluster is passed to `start_on`.
+    ///
+    /// If a name contains `.servicebus.`, two defaults change for Azure Event Hubs. `max.request.size` is 1,000,000,
+    /// because the service accepts requests of up to 1,046,528 bytes. `connections.max.idle.ms` is 180,000, because it
+    /// drops connections that are idle for 240 s.
     #[doc(alias = "bootstrap.servers")]
     pub fn bootstrap_servers(mut self, servers: impl Into<String>) -> Self {
         self.bootstrap_servers = servers.into();
@@ -272,6 +276,10 @@ impl StreamsConfig {
     /// commits at most 200 times a second, and less often if commits are slow. While a thread has no input or has a
     /// backlog, only the [commit interval](Self::commit_interval) applies. The cost is that record caches merge fewer
     /// updates, and brokers do more work per record. Default: `false`.
+    ///
+    /// After each commit, the thread waits for half of its duration, and at least 2 ms, before it starts the next. It
+    /// waits up to 5 ms more for records that it has repartitioned to its own tasks. A commit flushes the record caches
+    /// and sends lingering records. It also sends the markers of an ordered topology with less than 200 ms of slack.
     pub fn commit_when_idle(mut self, yes: bool) -> Self {
         self.commit_when_idle = yes;
         self
@@ -286,6 +294,16 @@ impl StreamsConfig {
 
     /// Sets the state directory, in which each application creates a subdirectory. Default: `millstream` in the
     /// system's temporary directory, which a reboot may clear.
+    ///
+    /// The directory also holds the identity of the instance. If a killed instance loses it, its tasks are restored in
+    /// full. Unless it has an [`instance_name`](Self::instance_name), that begins only after the session timeout.
+    /// Without the feature `rocksdb`, the directory holds only the identity, and only if it is set explicitly.
+    ///
+    /// If the process exits without `close`, nothing more is committed. The exit waits up to 3 s for persistent stores
+    /// to close.
+    ///
+    /// Each task with persistent stores has its own database. That needs about 8 file descriptors, and one for each
+    /// data file in use. Write-ahead logs share 1 GiB per process, with 1 to 64 MiB for each task.
     #[doc(alias = "state.dir")]
     pub fn state_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.state_dir = dir.into();
@@ -304,6 +322,19 @@ impl StreamsConfig {
     /// stores, the record cache, uncommitted writes and the clients' buffers. A budget that is set explicitly keeps its
     /// value. In-memory stores and the application's own data are not included. Default: no limit, and each budget has
     /// its own default.
+    ///
+    /// 32 MiB are for the program. Half of the rest is for the tasks (about 0.55 MiB each), decoded aggregates (as much
+    /// as the record cache) and the allocator. The other half is divided as follows:
+    ///
+    /// - 1/4 for fetched input (`queued.max.messages.kbytes`). Each stream thread has a consumer, and restoration has
+    ///   another.
+    /// - 1/8 for the `uncommitted_bytes` of all stream threads. The writes of a single record can exceed this budget.
+    /// - 1/16 for the unacknowledged output of all stream threads (`buffer.memory`).
+    /// - 1/16 for `record_cache_bytes`.
+    /// - The remainder for `state_memory_bytes`.
+    ///
+    /// Start-up fails if the budgets do not fit. They need 32 MiB plus about 6 MiB per stream thread. An instance that
+    /// is assigned too many tasks logs a warning and exceeds the limit.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.memory.total = Some(bytes);
         self
@@ -311,6 +342,10 @@ impl StreamsConfig {
 
     /// Sets the memory for all persistent stores of the process. A quarter caches rows, and the rest is for RocksDB's
     /// write buffers and block cache. Default: 64 MiB.
+    ///
+    /// If a task writes faster than the disk can flush or compact, it pauses its input and its timers. The thread keeps
+    /// committing, and runs the tasks that do not wait for that one. After 30 s the pause is reported as a stall, but
+    /// the liveness probe passes.
     #[doc(alias = "rocksdb.config.setter")]
     pub fn state_memory_bytes(mut self, bytes: usize) -> Self {
         self.memory.state = Some(bytes);
@@ -319,6 +354,14 @@ impl StreamsConfig {
 
     /// Sets the process's record cache size, divided evenly among threads and their tasks. 0 disables caching, so that
     /// every update is forwarded. Default: 10 MiB.
+    ///
+    /// `aggregate` and `reduce` keep a `json()` aggregate decoded while it is in the cache, and serialize it once per
+    /// flush. This applies to grouped streams, tumbling and hopping windows, and sessions, unless another operator
+    /// reads the store. A field with `#[serde(skip)]` can therefore keep its value between records, and lose it at any
+    /// flush.
+    ///
+    /// The aggregate is still serialized for every record if a processing or production handler may continue, or if the
+    /// sub-topology has a custom processor or a processor wrapper. Otherwise a failure could lose earlier updates.
     #[doc(alias = "statestore.cache.max.bytes")]
     pub fn record_cache_bytes(mut self, bytes: usize) -> Self {
         self.memory.record_cache = Some(bytes);
@@ -327,6 +370,14 @@ impl StreamsConfig {
 
     /// Limits the memory for uncommitted store writes per stream thread, including what the commit itself needs.
     /// Reaching the limit forces a commit. Default: 16 MiB.
+    ///
+    /// Under exactly-once, a thread continues to process while the brokers complete a commit. It holds the new output
+    /// and store writes in memory, up to this limit, and discards them if the commit fails. Functions with side effects
+    /// can therefore see the records of two transactions again after an abort.
+    ///
+    /// A thread waits for the commit instead during a rebalance or a shutdown, in the first commit after an abort,
+    /// after a processor has requested a commit, and if one step of processing has taken more than a twentieth of
+    /// `transaction_timeout`.
     #[doc(alias = "statestore.uncommitted.max.bytes")]
     pub fn uncommitted_bytes(mut self, bytes: usize) -> Self {
         self.memory.uncommitted = Some(bytes);
@@ -350,6 +401,18 @@ impl StreamsConfig {
     }
 
     /// Sets how long a transaction may stay open before the broker aborts it. Default: 10 s.
+    ///
+    /// A commit, a rebalance or a shutdown waits for one record or wall-clock punctuation, plus the flush of the record
+    /// caches. Millstream times each flush and emits cached updates early to keep it within about a third of
+    /// `transaction_timeout`. This also applies under at-least-once. A function that suddenly becomes slow can overrun
+    /// one flush.
+    ///
+    /// The work of one record cannot be split. It includes the windows that the record closes and the stream-time
+    /// punctuations that it triggers.
+    ///
+    /// Under exactly-once, a thread limits the size of its transactions once a commit takes more than an eighth of the
+    /// timeout, as under a producer quota. The first transactions after throttling begins can still abort, and later
+    /// commits can take about half the timeout. The limit is removed after 30 timeouts without a slow commit.
     #[doc(alias = "transaction.timeout.ms")]
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.transaction_timeout = timeout;
@@ -551,6 +614,25 @@ impl StreamsConfig {
     }
 
     /// Sets the deserialization, processing and production error handlers. Default: fail.
+    ///
+    /// `Consumed::on_error` and `Consumed::dead_letters` replace them for one source, also after a repartition topic
+    /// that no other source feeds. In an exact topology, several sources may feed that topic if they have the same
+    /// dead-letter topic and the same handler without fields. Requests keep their handler whatever is merged in. The
+    /// application's handlers apply after any other repartition topic, and to results without a source record.
+    ///
+    /// Every instance calls the handler for a record of a global table. If the source has its own dead-letter topic,
+    /// they write one letter between them, also across restarts. They coordinate through the group and the
+    /// transactional ID `APP-global-dead-letters`. Copies appear if those lack ACLs, or if the table is reloaded after
+    /// the group's offsets have expired. If only a later deployment rejects a record that precedes the last dead letter
+    /// of its partition, that record gets no letter.
+    ///
+    /// The deserialization handler can skip a record whose `Consumed::event_time` panics. For
+    /// `TimestampExtractor::custom`, that needs `exact()`, `on_error` or an `EventTime` setting. Otherwise the task
+    /// stops, as in Kafka Streams.
+    ///
+    /// A table row counts as absent if a handler skips the failure of its predicate, mapper, transformer, selector,
+    /// joiner or foreign-key extractor. Its next update is an insertion. A stream record that looks the row up in a
+    /// filter or map without a store fails too.
     #[doc(alias = "deserialization.exception.handler")]
     pub fn handlers(mut self, handlers: Handlers) -> Self {
         self.handlers = Arc::new(handlers);
@@ -585,6 +667,8 @@ impl StreamsConfig {
     ///         Ok(SaslToken::new(token, UNIX_EPOCH + Duration::from_millis(expires_ms.try_into()?)))
     ///     });
     /// ```
+    ///
+    /// The function takes precedence over a token endpoint. `SaslToken::extension` adds SASL extensions.
     #[doc(alias = "sasl.login.callback.handler.class")]
     pub fn sasl_tokens<F, Answer>(mut self, provide: F) -> Self
     where

@@ -99,6 +99,30 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Web UI
+///
+/// - *Consumer lag* counts the unprocessed offsets of source and repartition topics. For a task that is blocked,
+///   paused, restoring or unreachable, it counts from the committed offset, and the chart begins when the page is
+///   opened.
+/// - *Event-time delay* is the age of the oldest waiting record, or 0 without lag. If a blocked task has not fetched
+///   that record, it is the age of its stream time. For a source, it is the age of the oldest watermark.
+/// - *Throughput* is measured over 5 s. A record counts once in each sub-topology.
+/// - *Commit latency* is the mean of the last minute's successful commits.
+/// - *Dropped records* omits the reason `superseded`. The chart shows the increase per 5 s.
+/// - *Dead letters* includes those of aborted transactions.
+/// - *Sources and sinks* shows the worst state of their parts.
+/// - *State stores* has estimates for active tasks. Each update of a key counts until compaction, and only flushed
+///   files count as on disk. Global stores and stores without a changelog are omitted.
+/// - *Topology* shows the names that logs and metrics use when you hover over a box. A join gives the whole span of its
+///   window: 30 min for `JoinWindows::of(minutes(15))`.
+///
+/// Totals are marked as partial if no instance reports a task, or if the brokers do not respond. An instance counts as
+/// unreachable if it does not respond within 2 s, rejects the token or has no web UI, or if another server responds at
+/// its address.
+///
+/// A visible page refreshes every 2 s, with one request to each instance. Offsets are looked up at most every 3 s,
+/// however many pages are open. The page loads nothing from other hosts.
 #[derive(Clone, Debug)]
 pub struct HttpService {
     handle: StreamsHandle,

@@ -129,6 +129,10 @@ impl KafkaStreams {
     ///
     /// It also reports source, changelog and global partitions that could not be read for 30 s, with the last error,
     /// and a [source](KafkaStreamsBuilder::source) or sink that has made no progress for 30 s.
+    ///
+    /// With librdkafka, an unreadable partition is detected up to about 12 s later. A standby replica is not reported
+    /// if its changelog has no leader when the replica opens. A task whose committed offsets are held by a hanging
+    /// transaction is reported under one of its source partitions. The log repeats a stall every 10 s.
     pub fn stall(&self) -> Option<Stall> {
         self.handle.stall()
     }

@@ -24,6 +24,48 @@ use crate::{
 };
 
 /// The client that consumes and produces records.
+///
+/// Group and admin connections always use the native client.
+///
+/// # TLS restrictions
+///
+/// - `ssl.enabled.protocols` and `ssl.protocol` (the highest version) accept `TLSv1.2` and `TLSv1.3`. With librdkafka,
+///   a value that excludes either is rejected.
+/// - `ssl.cipher.suites` with IANA names restricts TLS 1.2 and 1.3, and needs the native client. Both clients accept
+///   OpenSSL names, which restrict only TLS 1.2. Expressions such as `HIGH:!aNULL` are rejected; list the suites.
+/// - `ssl.curves.list` and `ssl.crl.location` apply to both clients. The native client reads version 2 CRLs in PEM for
+///   each new connection. It checks only the broker's certificate, whose issuer needs an unexpired CRL.
+/// - `ssl.sigalgs.list`, `ssl.engine.*`, and custom or FIPS providers are rejected. Install a rustls `CryptoProvider`
+///   instead.
+/// - `ssl.ca.certificate.stores` must be `Root`. For other certificates, use `ssl.ca.location`.
+///
+/// With the `tls` feature, cipher suites and CRLs that librdkafka can enforce make it the default client.
+///
+/// # Certificates and keys
+///
+/// A client certificate may be X.509 version 1. A broker certificate is rejected if it is version 1 or has only a
+/// common name. Reissue it with `openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)`.
+///
+/// A PEM key is rejected if it is encrypted with `PBE-SHA1-3DES` or has a `Proc-Type` header. Convert it with
+/// `openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW`.
+///
+/// The content of a Java keystore determines its format, so `ssl.*store.type` is not needed. A keystore must hold
+/// exactly one key. A JKS key may have its own `ssl.key.password`, and a JKS truststore needs no password.
+///
+/// The native client reloads changed CA, certificate and key files before it opens a connection. While they are
+/// unreadable or do not match, it logs a warning and keeps the previous ones.
+///
+/// # Logins
+///
+/// Before the first successful connection, a rejected login, client secret or certificate fails immediately. After it,
+/// the native client logs a warning and retries, and fails once the same broker has rejected it for 5 minutes. An
+/// unreachable token endpoint or a missing token file is retried like an unreachable broker. Errors include the
+/// server's reason, unless it repeats the secret. A missing or expired Kerberos ticket is retried too, and so is a
+/// login that Amazon MSK rejects with `Too many connects`.
+///
+/// All connections share one `OAUTHBEARER` token, which is renewed before it expires. If renewal fails, the current
+/// token is used while it is valid. HTTPS requests honour `HTTPS_PROXY`; redirects are not followed. A token file is
+/// cached for at most a minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Client {

@@ -71,6 +71,9 @@ impl StreamsConfig {
     /// Any other file is read as Java properties, and quotes around a value are removed. `${NAME}` and
     /// `${NAME:-default}` in a value are replaced from the environment, and `$${` is a literal `${`.
     ///
+    /// A reference to an unset variable without a default is an error. A `${` without a name and a closing brace is
+    /// literal. The file may be UTF-8, or UTF-16 with a byte order mark. Properties may also be Latin-1.
+    ///
     /// # Errors
     /// One `Configuration` error lists every problem: an unreadable file, an invalid value, a misspelled name, or an
     /// unsupported Kafka Streams setting that affects results. It gives the line and the remedy, but never a value.

@@ -55,7 +55,7 @@ settings! { |c, v|
         /// Brokers, as `host:port,host:port`.
         bootstrap_servers ["bootstrap.servers", "metadata.broker.list"] = "required by `start`", "host:port,host:port"
             => c.bootstrap_servers = v.list().join(",");
-        /// Or `exactly_once_v2`; see [guarantees](guarantees.md).
+        /// With `exact()`, the default and only value is `exactly_once_v2`; see [guarantees](guarantees.md).
         processing_guarantee ["processing.guarantee"] = "`at_least_once`", "at_least_once or exactly_once_v2"
             => c.guarantee = Some(v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
             ("exactly_once", ProcessingGuarantee::ExactlyOnce), ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
