@@ -3,6 +3,9 @@
 //! - `status`: the state of this instance.
 //! - `overview`: the status of every instance, and the lag according to the brokers.
 //! - `topology`: operators and stores.
+//!
+//! The scripts in `assets` add up the instances. A total counts as complete only if it covers every input partition
+//! that the brokers list.
 mod overview;
 mod status;
 mod topology;

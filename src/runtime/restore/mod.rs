@@ -1,5 +1,10 @@
 //! The background work on state: opens and restores tasks, follows standby replicas and global stores, and maintains
 //! their topics.
+//!
+//! - `updater` opens and restores tasks. `identity` checks their offsets and stores against the current logs.
+//! - `standby` follows changelogs, and `staleness` bounds how far a replica is behind.
+//! - `globals` loads the global stores, and finds the time up to which versioned ones are complete.
+//! - `horizon` finds the time and the end offsets up to which source partitions are complete.
 
 pub(crate) mod globals;
 pub(crate) mod history;

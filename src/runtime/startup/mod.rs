@@ -1,5 +1,12 @@
 //! Everything that an instance does before its threads start: [`inspect`] the cluster, [`plan`] the deployment, and
 //! [`apply`] the plan. An application and the simulator both run it in [`steps`].
+//!
+//! - `growth` moves the state of an application to more partitions.
+//! - `history` loads the history of a warm start. The manifest must record since when each source is complete before
+//!   any task runs, so such a start plans twice.
+//! - `version` registers a version in the record of its service.
+//!
+//! A topology that the leader of a classic group may still reject records its manifest only once it has a task.
 
 mod apply;
 mod facts;

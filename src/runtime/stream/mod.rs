@@ -2,6 +2,11 @@
 //!
 //! The loop coordinates `Committer`, `TaskExecutor`, `Shutdown` and `TaskManager`. Each may use only the later ones in
 //! this list. A *step* is one iteration of the loop, and a *round* is one pass over the tasks within a step.
+//!
+//! - `Committer` decides when to commit, and applies the outcome.
+//! - `TaskExecutor` fetches, processes and punctuates within a time limit.
+//! - `Shutdown` leaves the group, also after a failure.
+//! - `TaskManager` owns the tasks and their consumer. It opens, migrates, restarts and closes them.
 
 mod committer;
 mod context;

@@ -2,6 +2,9 @@
 //!
 //! A *family* holds the rows of one store, like a RocksDB column family. A *note* is a named metadata entry of the
 //! task.
+//!
+//! When the memtables of a process exceed their shared budget, one is flushed, chosen by size and age. Flushes are
+//! therefore small, which suits universal compaction.
 #[cfg(test)]
 pub(crate) mod counting;
 pub(crate) mod disk;

@@ -1,4 +1,10 @@
 //! The store types. [`core`] holds what they share: rows, record cache and changelog.
+//!
+//! Window and session keys start with a segment number, so expiry is one range deletion. Scans go segment by segment,
+//! as in Kafka Streams, which determines the order of results.
+//!
+//! Stream-stream joins append their rows to a log in arrival order, because most expire before they are needed in key
+//! order. Rows are indexed by key on disk only if they exceed the memory budget or are needed after eviction.
 pub(crate) mod changelog_format;
 pub(crate) mod core;
 pub(crate) mod key_value;

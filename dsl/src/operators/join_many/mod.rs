@@ -11,6 +11,8 @@
 //! Otherwise a record can wait for its rows, and for the earlier records of its *sender*. A task is a new sender each
 //! time that it opens, because under at-least-once its predecessor may have sent only some parts of a record. A sender
 //! starts with a *barrier*, which has a part in every task of the table, and thus cannot overtake the predecessor.
+//!
+//! Every key gets a response, also if a handler skips it, because later records wait for it.
 mod buffer;
 mod format;
 mod nodes;

@@ -9,6 +9,10 @@
 //!
 //! `repeat` stores each reply and sends it to retries. If the user's operators include a repartition or an async call,
 //! both edges to `repeat` go through repartition topics, and an exact topology adds those of `hop.rs`.
+//!
+//! A first attempt carries a *ticket* header with its reply address and the key of its reply. The time of a request is
+//! at least its partition's time, so a limit sees every earlier arrival. Under `exact()`, admission depends only on the
+//! log, except for a deadline and `max_ahead`.
 mod admit;
 mod arrival;
 mod deadline;

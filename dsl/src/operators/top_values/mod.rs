@@ -3,6 +3,8 @@
 //! One store has the total weight of every item (`scores`), and another the list of each key (`operator`). Weights are
 //! never negative, so without expiry no item can move up but the one of the current record. Only with a horizon or a
 //! TTL are the scores indexed, to find the item that fills a gap.
+//!
+//! Under at-least-once, a score is logged before its list and deleted after it, so every listed item still expires.
 mod operator;
 mod scores;
 mod sum;

@@ -1,4 +1,13 @@
 //! Derives ordering, clocks, deadlines and routes from the graph, once its topic names are final.
+//!
+//! - `ordering` groups inputs that wait for each other into *lanes*.
+//! - `clocks` decides which operators follow the clock of their lane, and how far each stays behind.
+//! - `time_flow` keeps each clock behind the results that are still held upstream.
+//! - `time_dependence` finds the tasks that a thread must merge by timestamp.
+//! - `deadlines` decides which records advance the clock of a store with timers or a TTL.
+//! - `changelog_order` orders the changelogs from downstream to upstream, for at-least-once.
+//! - `own_updates` reorders the children of a fork or the topics of a lane.
+//! - `exact_rules` derives the rules that an exact topology applies at run time.
 pub(super) mod changelog_order;
 mod clocks;
 pub(super) mod deadlines;

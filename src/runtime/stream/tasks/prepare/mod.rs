@@ -2,6 +2,9 @@
 //!
 //! Each task has one queue, which it derives from its committed metadata and its stores whenever it is opened. Progress
 //! is part of the task's commits, so the queue is dropped with the task, and any later owner continues the work.
+//!
+//! A move of rows is requested in the offsets of an empty group. A row travels in its changelog, under a *staged* key
+//! that its new task merges.
 
 mod changelog;
 mod keys;
