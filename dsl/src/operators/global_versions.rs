@@ -34,6 +34,15 @@ impl StreamsBuilder {
     /// The topic needs `cleanup.policy=delete`, `retention.ms=-1` and `message.timestamp.type=LogAppendTime`, and the
     /// clock of an instance must not be ahead of the brokers' by half the lead time.
     ///
+    /// - To postpone a scheduled version, delete the key, and write the current and the new version again.
+    /// - Each instance requests the end offsets ten times per lead time. Once it has read up to those requested at time
+    ///   T, it joins records up to T plus half the lead time. If a processor moves a timestamp further ahead, the join
+    ///   fails the record: repartition before the join.
+    /// - Only joins wait. A processor that reads the store sees what has been loaded, so an exact topology rejects
+    ///   that.
+    /// - A deployment can replace a `global_table` with this table, and back. Generated names stay the same, and the
+    ///   global stores are reloaded. Versions that compaction has removed are lost.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

@@ -429,6 +429,18 @@ impl StreamsBuilder {
     /// with a store. Windows must state their grace period. [`build`](Self::build) refuses whatever else can give a wrong
     /// result, and names the fix or the [`Risk`] to [`accept`](Self::accept).
     ///
+    /// It also differs from [`new`](Self::new) in these details:
+    ///
+    /// - Null keys pass a repartition.
+    /// - A versioned store keeps a tombstone with the timestamp of its newest version, so an older update cannot revive
+    ///   the key.
+    /// - `to` writes the result of `top_n` or `top_values` with the default serde of its type.
+    /// - For `max_ahead`, a replay uses the time of its start. So does the test driver, unless you set
+    ///   `initial_wall_clock_ms`. The simulator's wall clock starts at 1,700,000,000,000 ms.
+    /// - A source logs the offset of a record that is more than a second ahead of its neighbours: as a warning if it is
+    ///   in the future, and otherwise at the level `info`. An explicit `max_ahead` also compares `event_time` with the
+    ///   Kafka timestamp.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

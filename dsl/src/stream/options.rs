@@ -203,6 +203,24 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     }
     /// Sets where to start if there is no committed offset. Default: the configured policy, or else earliest.
     ///
+    /// The policy applies to a new partition or source. After a loss in Kafka, it applies as follows:
+    ///
+    /// - A recreated topic is read from its beginning, even under `Latest`. If it is recreated while the application is
+    ///   stopped, that can look like expired offsets.
+    /// - If retention has deleted unprocessed records, only an explicit policy avoids `OffsetsLost`. There is just a
+    ///   warning on a repartition topic, or if nothing was processed since the start position was chosen.
+    /// - Beyond the end of the log, an explicit `Latest` continues at the end. An explicit `Earliest` or `ByDuration`
+    ///   applies only to stateless applications.
+    /// - If offsets have expired, it applies only to stateless applications. A running instance prevents expiry by
+    ///   committing idle partitions about once a minute.
+    /// - With `OffsetReset::None`, a recreated or truncated source and an offset outside the log are `Configuration`
+    ///   errors.
+    ///
+    /// A truncation can go undetected if no record was processed since a tool or the policy set the offset, or with
+    /// librdkafka directly after a transaction marker. The native client needs Kafka 2.7 to find its offset. For
+    /// offsets of Kafka Streams, these checks begin with the next commit. A shortened changelog is detected for 64
+    /// stores per task.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

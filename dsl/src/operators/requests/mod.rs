@@ -79,6 +79,9 @@ impl Replies {
     /// Sets how long after the first attempt a retry is recognized. Default: one hour.
     ///
     /// An exact topology compares the times at which the broker received them, and others use the wall clock.
+    ///
+    /// A later retry is a new request. An exact topology deletes an ID and its reply once their partition has a request
+    /// from after that time.
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
         self
@@ -137,6 +140,28 @@ impl StreamsBuilder {
     /// assert_eq!([pay("first")?, pay("second")?, pay("first")?], [5, 10, 5]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # In an exact topology
+    ///
+    /// - No record of the topic stops the application, including a tombstone and a row of its history. A failed one is
+    ///   logged, counted and written to the dead-letter topic, if there is one. `Consumed::on_error`, or a handler of
+    ///   the application other than `LogAndFail`, decides instead.
+    /// - The command-line tool replays the dead letter of a request only with `--force`. It then gets no reply.
+    /// - For historical times, use `Consumed::event_time`. An older request then does not see the newer ones. One whose
+    ///   time is more than 1 s after its arrival is rejected, unless you set `max_ahead`.
+    /// - `Risk::CallerClock` gives the times and the retention of `new()`.
+    /// - The simulator sets `LogAppendTime` itself. In the test driver, the timestamp that you pass is the arrival.
+    ///
+    /// # Under `new()`
+    ///
+    /// - The value of a retry is ignored.
+    /// - A request in the wrong partition causes a warning and sees other state. Its retry can count again.
+    /// - After a repartition, only strict order keeps the order of requests.
+    /// - With a versioned global table, keep `max_ahead` within half its lead time.
+    /// - After an outage longer than the retention, a retry in the backlog is not counted again, but may get no result.
+    /// - A request that a stream join drops times out.
+    /// - `to` keeps the header `millstream.request` if another stream leads to `reply()`, so that a response can bring
+    ///   it back. In an exact topology, `to` removes the request headers.
     #[must_use]
     #[track_caller]
     pub fn requests<K: 'static, V: 'static>(
@@ -248,6 +273,22 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// assert!(driver.request::<String, i64, bool>("payments", "id", "card", 5)?);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// # Operators before the reply
+    ///
+    /// - `build()` rejects `caching(true)`, `suppress`, final window results, outer stream joins, joins with a grace
+    ///   period, `top_n`, `top_values` and foreign-key joins.
+    /// - With sliding windows, the reply is the window that ends at the request. With sessions, it is the request's
+    ///   session.
+    /// - In an inner stream join, only a match that is already there gives a result.
+    /// - If several results arrive in different tasks, or between other requests, the first attempt gets them all. With
+    ///   `Risk::Slack` or a partitioner that multicasts, such a request can get an error reply before its result.
+    /// - A processor must forward the headers of its input. To forward a request later, it must declare a positive
+    ///   `Processing::hold`. A request that it then drops times out.
+    /// - A repartition or an async call adds the repartition topics `TOPIC-retries` and `TOPIC-reply`, and several in a
+    ///   row add `TOPIC-reply-N`. A first result never waits for them. A deployment can add or remove such operators.
+    ///
+    /// Unless the caller chooses a partition, the reply goes to that of the task, modulo the partition count.
     #[track_caller]
     pub fn reply(&self) {
         self.add_reply(None);

@@ -1,4 +1,7 @@
 //! The twelve window features of the Fraud Detection Handbook: `card_features TRANSACTIONS.parquet FEATURES.parquet`.
+//!
+//! It uses `new()` with ordering. Each output key occurs once, so the repartition that `exact()` adds before `to` would
+//! only cost time.
 use millstream::{prelude::*, replay::Replay};
 use millstream_files::Parquet;
 use serde::{Deserialize, Serialize};
