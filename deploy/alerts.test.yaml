@@ -34,3 +34,21 @@ tests:
         alertname: MillstreamApplicationAbsent
         exp_alerts:
           - exp_annotations: { summary: "No instance of any application reports metrics" }
+  - name: one partition of a sink keeps failing, while a source recovers and then waits at its max_lag
+    interval: 1m
+    input_series:
+      - series: 'millstream_connector_state{job="shop", instance="a", role="sink", name="totals", part="0", state="retrying"}'
+        values: "0x10 1x19"
+      - series: 'millstream_connector_state{job="shop", instance="a", role="sink", name="totals", part="1", state="retrying"}'
+        values: "0x30"
+      - series: 'millstream_connector_state{job="shop", instance="a", role="source", name="orders", part="0", state="retrying"}'
+        values: "0x10 1x2 0x16"
+      - series: 'millstream_connector_state{job="shop", instance="a", role="source", name="orders", part="0", state="paused"}'
+        values: "0x13 1x16"
+    alert_rule_test:
+      - { eval_time: 13m, alertname: MillstreamConnectorKeepsRetrying }
+      - eval_time: 20m
+        alertname: MillstreamConnectorKeepsRetrying
+        exp_alerts:
+          - exp_labels: { job: shop, instance: a, role: sink, name: totals }
+            exp_annotations: { summary: "The sink totals of a keeps retrying; the log has the error" }

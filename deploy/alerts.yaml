@@ -50,3 +50,9 @@ groups:
         expr: millstream_partition_unreadable_seconds > 60
         annotations:
           summary: "{{ $labels.instance }} cannot read a partition; its log has the last error"
+      # A sink that a failure has paused is also "retrying". The state "paused" is a source at its max_lag.
+      - alert: MillstreamConnectorKeepsRetrying
+        expr: max by (job, instance, role, name) (millstream_connector_state{state="retrying"}) == 1
+        for: 5m
+        annotations:
+          summary: "The {{ $labels.role }} {{ $labels.name }} of {{ $labels.instance }} keeps retrying; the log has the error"
