@@ -56,7 +56,7 @@ pub enum Command {
     /// List or replay records that an application could not process.
     #[command(subcommand)]
     DeadLetters(DeadLetters),
-    /// Compare topology descriptions from `Topology::describe()`.
+    /// Compare manifests from `Topology::manifest()`, or descriptions from `Topology::describe()`.
     #[command(subcommand)]
     Topology(Topology),
 }
