@@ -19,8 +19,8 @@ pub enum EmitStrategy {
     #[doc(alias = "onWindowUpdate")]
     OnWindowUpdate,
     /// Once, when stream time has passed the window end plus the grace period. Stream time advances only with a later
-    /// record of any key in the same partition, or with
-    /// [`close_when_idle`](crate::topology::EventTime::close_when_idle).
+    /// record of any key, or with [`close_when_idle`](crate::topology::EventTime::close_when_idle). Without ordering,
+    /// that record must be in the same partition. In an exact or ordered topology, it can be in another.
     #[doc(alias = "onWindowClose")]
     OnWindowClose,
 }
