@@ -58,11 +58,11 @@ pub(super) fn check_encodings(review: &Review<'_>, plan: &mut Plan) -> Known {
         let error = changed(format!(
             "the key encoding of store {name} has changed, so rows must move between partitions, and {obstacle}"
         ));
-        plan.rejections.push(
-            error
-                .store(&**name)
-                .advised("deploy the new key encoding alone first, without ordering"),
-        );
+        let advice = match review.cx.topology.event_time().is_exact() {
+            true => "return to the previous key encoding, or rebuild the state in a new version; see docs/versions.md",
+            false => "deploy the new key encoding alone first, without ordering",
+        };
+        plan.rejections.push(error.store(&**name).advised(advice));
     }
     for store in samples.unreadable.iter().filter(|_| !review.accepts_all()) {
         if !plan.rejects(store) {
