@@ -11,7 +11,7 @@ pub struct Summary {
     alerts: BTreeMap<Kind, u64>,
     payments: HashSet<(Kind, u64)>,
     cards: HashSet<String>,
-    latest: BTreeMap<Kind, (String, Alert)>,
+    latest: Vec<(String, Alert)>,
 }
 
 impl Summary {
@@ -20,7 +20,8 @@ impl Summary {
         *self.alerts.entry(alert.kind).or_default() += 1;
         self.payments.extend(alert.payment.map(|id| (alert.kind, id)));
         self.cards.insert(card.to_owned());
-        self.latest.insert(alert.kind, (card.to_owned(), alert));
+        self.latest.retain(|(_, other)| other.kind != alert.kind);
+        self.latest.push((card.to_owned(), alert));
     }
 
     /// Returns the number of alerts.
@@ -38,10 +39,15 @@ impl Summary {
         self.payments.iter().filter(|(k, _)| *k == kind).count() as u64
     }
 
-    /// Formats the most recent alert of each kind, with its reasons.
-    pub fn examples(&self) -> Vec<String> {
+    /// Formats the most recent alert, with its reasons.
+    pub fn last(&self) -> Option<String> {
+        self.examples().pop()
+    }
+
+    /// Formats the most recent alert of each kind.
+    pub(crate) fn examples(&self) -> Vec<String> {
         self.latest
-            .values()
+            .iter()
             .map(|(card, alert)| format!("{card}: score {}, {}", alert.score, alert.reasons.join("; ")))
             .collect()
     }
