@@ -368,6 +368,16 @@ fn results_match_the_model_of_the_version_that_is_live() {
 }
 
 #[test]
+fn a_drained_task_that_is_reopened_does_not_stall_a_forced_promotion() {
+    run_without_failure(4_294_967_296_652..4_294_967_296_653);
+}
+
+#[test]
+fn a_forced_promotion_repeats_nothing_from_before_the_last_switch() {
+    run_without_failure(4_294_967_296_468..4_294_967_296_469);
+}
+
+#[test]
 fn a_repartition_partition_with_only_markers_does_not_prevent_a_move() {
     run_without_failure(3_710_851_746_376..3_710_851_746_377);
 }

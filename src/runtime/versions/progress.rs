@@ -153,14 +153,16 @@ impl Progress {
         let (program, mut ranges, mut first) = (self.program(log), Vec::new(), self.unwritten_from());
         let mut include = |time: Option<i64>| first = first.into_iter().chain(time).min();
         for (partition, input) in &self.inputs {
-            include(next_due_time(&input.committed.metadata));
+            // These times are only lower bounds. After a restart, they can precede all input.
+            let unfinished = |time: i64| time.max(input.marks.promised_ms);
+            include(next_due_time(&input.committed.metadata).map(unfinished));
             let unread = input.processed().max(input.log.start)..input.log.end;
             if !program.sources.contains(&*partition.topic) {
                 ranges.push((partition.clone(), unread));
             } else if !unread.is_empty() && successor.inputs.get(partition).is_some_and(|own| !own.marks.follows()) {
-                include(Some(
+                include(Some(unfinished(
                     CommittedMetadata::decode(&input.committed.metadata).partition_time,
-                ));
+                )));
             }
         }
         log.scan(ranges, |_, record| include(stamp_time(record.value))).await?;

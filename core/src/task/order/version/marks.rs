@@ -21,6 +21,8 @@ pub struct VersionMarks {
     /// The earliest clock of a record whose results no version has written: one that an async operator holds, or that a dead
     /// version has left in the source and this follower has processed.
     pub unwritten_ms: i64,
+    /// The task has done all work with an earlier clock, apart from what async operators hold.
+    pub promised_ms: i64,
     /// An upper bound for the clock that this input has ever caused.
     pub clock_ms: i64,
     /// The time up to which the input has promised to be complete.
@@ -48,10 +50,11 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(in crate::task) fn fields(&mut self) -> [(&'static str, &mut i64); 10] {
+    pub(in crate::task) fn fields(&mut self) -> [(&'static str, &mut i64); 11] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
+            ("#v-past", &mut self.promised_ms),
             ("#v-high", &mut self.clock_ms),
             ("#v-done", &mut self.complete_ms),
             ("#v-kept", &mut self.journaled),

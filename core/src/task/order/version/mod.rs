@@ -71,6 +71,8 @@ pub(super) struct TaskVersion {
     instruction: Arc<Instruction>,
     /// The last step that the task has completed.
     step: i64,
+    /// See [`VersionMarks::promised_ms`]. The lanes of a reopened task start with lower promises.
+    promised_ms: i64,
     awaits_reopening: bool,
 }
 
@@ -78,14 +80,11 @@ impl Task {
     /// Applies an instruction, and returns whether it is new. The first call must follow [`start_history`](Self::start_history).
     pub fn instruct(&mut self, instruction: &Arc<Instruction>) -> bool {
         let Some(order) = &mut self.order else { return false };
+        let opened = || self.inputs.iter().map(|input| input.metadata().version);
         let version = order.version.get_or_insert_with(|| TaskVersion {
             instruction: Arc::default(),
-            step: self
-                .inputs
-                .iter()
-                .map(|input| input.metadata().version.step)
-                .max()
-                .unwrap_or(0),
+            step: opened().map(|marks| marks.step).max().unwrap_or(0),
+            promised_ms: opened().map(|marks| marks.promised_ms).max().unwrap_or(0),
             awaits_reopening: false,
         });
         if version.instruction.generation >= instruction.generation {
@@ -133,6 +132,7 @@ impl Task {
                  instruction,
                  step,
                  awaits_reopening,
+                 ..
              }| {
                 let has_stopped = match instruction.step {
                     Step::Drain { id, .. } => *step == id,
@@ -178,9 +178,14 @@ impl Task {
         };
         has_changed |= completed > version.step;
         version.step = version.step.max(completed);
+        version.promised_ms = version.promised_ms.max(order.collector.stamper.promise.get().time());
         if has_changed {
             self.logs.wants_commit = true;
             self.dirty |= has_offsets;
+        }
+        // The last promise is committed with the step. A frozen task that is reopened may be unable to send it.
+        if !is_frozen && self.is_frozen() {
+            self.send_markers()?;
         }
         Ok(has_changed)
     }
@@ -199,6 +204,7 @@ impl Task {
             .min();
         let mut marks = VersionMarks {
             step: version.step,
+            promised_ms: version.promised_ms,
             unwritten_ms: unwritten.map_or(0, |ms| ms.max(1)),
             ..VersionMarks::default()
         };
