@@ -2,18 +2,19 @@
 
 use std::{error::Error as _, fmt::Write, io, time::Duration};
 
+use futures::future::{Either, select};
 use millstream::connect::{ConnectError, ConnectErrorKind};
 use rustls::ClientConfig;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::DbError;
-use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Error, NoTls, Row, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::url;
+use super::{cancel::cancel, url};
 use crate::endpoint::{Endpoint, Server};
 use crate::tls::is_tls_failure;
 
@@ -64,43 +65,42 @@ impl Connection {
             match tls {
                 Some(files) => {
                     let tls = MakeRustlsConnect::new(ClientConfig::clone(&*files.client_config()?));
-                    Self::log_in(endpoint, config.ssl_mode(SslMode::Require), tls).await
+                    Self::log_in(endpoint, config.ssl_mode(SslMode::Require), tls.clone(), Some(tls)).await
                 }
-                None => Self::log_in(endpoint, config.ssl_mode(SslMode::Disable), NoTls).await,
+                None => Self::log_in(endpoint, config.ssl_mode(SslMode::Disable), NoTls, None).await,
             }
         };
         server.connect_within(limit, attempt).await
     }
 
-    async fn log_in<T>(endpoint: &Endpoint, config: &Config, tls: T) -> Result<Self, ConnectError>
+    async fn log_in<T>(
+        endpoint: &Endpoint,
+        config: &Config,
+        tls: T,
+        cancel_tls: Option<MakeRustlsConnect>,
+    ) -> Result<Self, ConnectError>
     where
-        T: MakeTlsConnect<Socket> + Clone + Send + 'static,
-        T::Stream: Send,
-        T::TlsConnect: Send,
-        <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+        T: MakeTlsConnect<Socket>,
+        T::Stream: Send + 'static,
     {
-        let (client, driver) = config
-            .connect(tls.clone())
-            .await
-            .map_err(|error| classify(endpoint, &error))?;
+        let (client, driver) = config.connect(tls).await.map_err(|error| classify(endpoint, &error))?;
         let (token, (_in_use, dropped)) = (client.cancel_token(), oneshot::channel::<()>());
-        // The server ignores a cancel request that overtakes its statement, so it is repeated.
-        let cancel = async move {
-            for delay_ms in [10, 100, 1000, 3000] {
-                sleep(Duration::from_millis(delay_ms)).await;
-                let _ = token.cancel_query(tls.clone()).await;
-            }
-        };
+        let server = endpoint.clone();
         tokio::spawn(async move {
-            let abandoned = async move {
-                let _ = dropped.await;
-                timeout(CANCEL_TIMEOUT, cancel).await
+            let Either::Right((_, mut driver)) = select(driver, dropped).await else {
+                return;
             };
-            // Without its client, the driver ends as soon as no response is pending.
-            tokio::select! {
-                _ = driver => {}
-                _ = abandoned => {}
-            }
+            // Without its client, the driver ends as soon as no response is pending. The server ignores a cancel request
+            // that overtakes its statement, so it is repeated.
+            let end_statement = async {
+                for delay_ms in [10, 100, 1000, 3000] {
+                    if timeout(Duration::from_millis(delay_ms), &mut driver).await.is_ok() {
+                        return;
+                    }
+                    cancel(&token, &server, cancel_tls.as_ref()).await;
+                }
+            };
+            timeout(CANCEL_TIMEOUT, end_statement).await.ok();
         });
         Ok(Self {
             client,

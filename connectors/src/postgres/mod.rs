@@ -1,5 +1,6 @@
 //! PostgreSQL: the settings of its sink.
 
+mod cancel;
 mod changes;
 mod connection;
 mod table;

@@ -6,7 +6,7 @@ use millstream::connect::{ConnectErrorKind::*, Sink};
 use millstream::prelude::*;
 use millstream_connectors::Postgres;
 
-use super::{begin, start, until_blocked};
+use super::{assert_cancels, begin, start, until_blocked};
 use crate::support::application::{Application, TOPIC, has_warned};
 use crate::support::{Output, SECRET, assert_fails};
 
@@ -26,18 +26,9 @@ async fn a_dropped_writer_cancels_its_statement() {
         "postgres://postgres:{SECRET}@127.0.0.1:{}",
         server.start_pooler(SECRET).unwrap()
     );
-    // Otherwise the sink's own timeout would end the wait.
-    server.sql("ALTER USER postgres SET lock_timeout = '1h'").unwrap();
-    for sink_url in [&url, &pooled] {
-        let mut output = Output::open(&Postgres::table(sink_url, "t")).await;
-        let admin = begin(&url, "CREATE INDEX ON t (n)").await;
-        tokio::select! {
-            result = output.write(&[("a", Some("{}"))]) => panic!("the write did not wait: {result:?}"),
-            () = until_blocked(&server, 1) => {}
-        }
-        drop(output);
-        until_blocked(&server, 0).await;
-        admin.batch_execute("COMMIT").await.unwrap();
+    // PgBouncer forwards some cancel requests before it notices a closed connection.
+    for sink_url in [&url].into_iter().chain([&pooled; 10]) {
+        assert_cancels(&server, &url, sink_url).await;
         assert_eq!(server.sql("TABLE t; TABLE millstream_offsets").unwrap(), "");
     }
 }

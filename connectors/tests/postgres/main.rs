@@ -44,6 +44,21 @@ async fn until_blocked(server: &PostgresServer, count: usize) {
     .await;
 }
 
+/// Drops a writer that waits for a lock on the table `t`.
+async fn assert_cancels(server: &PostgresServer, admin_url: &str, sink_url: &str) {
+    // Otherwise the sink's own timeout would end the wait.
+    server.sql("ALTER USER ALL SET lock_timeout = '1h'").unwrap();
+    let mut output = support::Output::open(&Postgres::table(sink_url, "t")).await;
+    let admin = begin(admin_url, "CREATE INDEX ON t (n)").await;
+    tokio::select! {
+        result = output.write(&[("7", Some("{}"))]) => panic!("the write did not wait: {result:?}"),
+        () = until_blocked(server, 1) => {}
+    }
+    drop(output);
+    until_blocked(server, 0).await;
+    admin.batch_execute("COMMIT").await.unwrap();
+}
+
 /// An upsert hides a repeated record, so a trigger adds a row to `repeats` for it.
 const SCHEMA: &str = "CREATE TABLE t (id bigint PRIMARY KEY, n bigint); CREATE TABLE repeats (n bigint);
     CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO repeats VALUES (NEW.n); RETURN NEW; END';

@@ -88,6 +88,7 @@ async fn tls_verifies_both_sides() {
     let mut output = Output::open(&Postgres::table(&good, "t")).await;
     output.write(&[("1", Some(r#"{"n":2}"#))]).await.unwrap();
     assert_eq!(server.sql("TABLE t").unwrap(), "1|2");
+    super::assert_cancels(&server, &admin, &good).await;
 
     assert_fails(check(&url, "t").await, Fatal, "no encryption");
     assert_fails(
