@@ -73,7 +73,7 @@ impl Compare {
         let outputs = &service.versions[&self.follower].program.outputs;
         let mut skipped = Vec::<String>::new();
         let mut reports = Vec::new();
-        for (topic, output) in sides.outputs {
+        for (topic, output) in std::mem::take(&mut sides.outputs) {
             if outputs.get(&topic) == Some(&false) && !self.topic.contains(&topic) {
                 terminal.line(&format!(
                     "{} is not compared: the follower skips an async call before it",
@@ -89,6 +89,9 @@ impl Compare {
                 .groups(output.is_table, &mut |group| report.add(group, &decoder))?;
             reports.push(report);
         }
+        for source in &service.versions[&self.live].program.sources {
+            sides.name_requests(source, &Decoder::new(source, registry.clone()), &mut reports, terminal)?;
+        }
         let heading = format!("results that were written until {}\n", format_time(until));
         terminal.print(
             || reports.iter().fold(heading, |text, report| text + &report.text()),
@@ -96,6 +99,11 @@ impl Compare {
         )?;
         if reports.iter().any(Report::differs) {
             return Ok(Exit::StateLost);
+        }
+        if let Some(topic) = reports.iter().find_map(Report::uncompared_table) {
+            return Err(refused(&format!(
+                "no row of {topic} was compared, because all changed meanwhile; repeat the command, or select other topics with --topic"
+            )));
         }
         match reports.iter().any(|report| report.equal > 0) {
             true => Ok(Exit::Done),

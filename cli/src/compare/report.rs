@@ -1,7 +1,10 @@
 //! Pairs the results of one output topic, and counts their differences.
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream::state::Headers;
+use millstream::{
+    dsl::operators::request_headers::{CORRELATION_ID, REQUEST_ID},
+    state::Headers,
+};
 use serde_json::{Value, json};
 
 use super::spool::{Group, Item, SCHEMA_HEADER};
@@ -30,8 +33,12 @@ pub(super) struct Report {
     only_live: u64,
     only_follower: u64,
     not_compared: u64,
+    /// Those of `not_compared` that were written while the command ran.
+    changing: u64,
     fields: BTreeMap<String, u64>,
     examples: Vec<Value>,
+    /// The index of each example that is a reply, by its correlation ID.
+    pub(super) reply_examples: BTreeMap<Vec<u8>, usize>,
 }
 
 impl Report {
@@ -47,6 +54,21 @@ impl Report {
 
     pub(super) fn differs(&self) -> bool {
         self.different + self.only_live + self.only_follower > 0
+    }
+
+    /// Returns the topic if it is a table whose rows all changed too fast to be compared.
+    pub(super) fn uncompared_table(&self) -> Option<&str> {
+        (self.is_table && self.changing > 0 && self.equal == 0 && !self.differs()).then_some(&self.topic)
+    }
+
+    /// Adds the key and the ID of a request to the example of its reply, which has neither.
+    pub(super) fn name_request(&mut self, key: Option<&[u8]>, headers: &Headers, decoder: &Decoder<'_>) -> Result {
+        let header = |name| headers.last(name).and_then(|header| header.value);
+        if let Some(index) = header(CORRELATION_ID).and_then(|id| self.reply_examples.remove(&id[..])) {
+            self.examples[index]["key"] = decoder.key(key, Format::Auto, headers)?;
+            self.examples[index]["request_id"] = header(REQUEST_ID).map_or(Value::Null, |id| guess_value(&id));
+        }
+        Ok(())
     }
 
     /// Equal values are paired first, because the order in which several tasks write is not defined.
@@ -84,6 +106,7 @@ impl Report {
         };
         if is_outside || (follower.is_none() && item.is_rejection) {
             self.not_compared += 1;
+            self.changing += u64::from(both().any(|result| result.is_tail));
             return Ok(());
         }
         let [live, follower] = [live, follower].map(|side| side.filter(|row| !self.is_table || row.value.is_some()));
@@ -114,6 +137,9 @@ impl Report {
                     example[name] = decode(side, decoder)?;
                 }
             }
+            let correlation_id = item.key.clone().filter(|_| item.is_reply);
+            self.reply_examples
+                .extend(correlation_id.map(|id| (id, self.examples.len())));
             self.examples.push(example);
         }
         Ok(())
@@ -150,6 +176,10 @@ impl Report {
         ];
         let names = row(["EQUAL", "DIFFERENT", "ONLY LIVE", "ONLY FOLLOWER", "NOT COMPARED"]);
         text += &table(&[names, counts.map(|count| count.to_string())]);
+        if self.not_compared > 0 {
+            let (changing, others) = (self.changing, self.not_compared - self.changing);
+            text += &format!("  not compared: {changing} written during the comparison, {others} older or rejected\n");
+        }
         for (field, count) in &self.fields {
             text += &format!("  {} differs in {count}\n", escape(field));
         }
@@ -211,5 +241,22 @@ fn differing_paths(path: &str, live: Option<&Value>, follower: Option<&Value>) -
             names.into_iter().flat_map(within).collect()
         }
         _ => vec![path.to_owned()],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_is_uncompared_until_one_row_has_stayed_unchanged() {
+        let (mut report, decoder) = (Report::new("totals", true, 0, 3), Decoder::new("totals", None));
+        assert_eq!(report.uncompared_table(), None);
+        for (is_tail, expected) in [(true, Some("totals")), (false, None)] {
+            let mut row = Item::default();
+            (row.is_tail, row.value) = (is_tail, Some(b"1".to_vec()));
+            report.add([vec![row.clone()], vec![row]], &decoder).unwrap();
+            assert_eq!(report.uncompared_table(), expected);
+        }
     }
 }

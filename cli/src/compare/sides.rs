@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 use millstream::{
     cluster::{Cluster, TopicPartition},
     dsl::engine::RawRecord,
-    versions::internal::{Service, Withheld, results_topic, rows_topic},
+    state::Headers,
+    versions::internal::{Entry, Service, Withheld, journal_topic, results_topic, rows_topic},
 };
 
 use super::{
     Compare, range, refused,
+    report::Report,
     spool::{FOLLOWER, Item, LIVE, Spool},
 };
 use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
     dead_letters::scan::OffsetRanges,
     failure::Result,
+    read::decode::Decoder,
     terminal::Terminal,
 };
 
@@ -121,6 +124,28 @@ impl<'a> Sides<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Finds the requests of the reports' examples in the journal of a source.
+    pub(super) fn name_requests(
+        &mut self,
+        source: &str,
+        decoder: &Decoder<'_>,
+        reports: &mut [Report],
+        terminal: &Terminal<'_>,
+    ) -> Result {
+        if reports.iter().all(|report| report.reply_examples.is_empty()) {
+            return Ok(());
+        }
+        let (journal, headers) = (journal_topic(&self.args.live, source), Headers::new());
+        let read = self.reader.read(&journal, terminal, &mut |stored| {
+            let key = Entry::read(*stored).and_then(|entry| entry.record.key);
+            stored.headers.read_into(&headers);
+            reports
+                .iter_mut()
+                .try_for_each(|report| report.name_request(key, &headers, decoder))
+        });
+        read.map(drop)
     }
 
     fn read_withheld(&mut self, terminal: &Terminal<'_>, is_tail: bool) -> Result<i64> {

@@ -219,7 +219,7 @@ async fn replies_are_matched_by_correlation_id_without_rejected_requests() {
         .cluster
         .requester::<String, i64, i64>("payments", "verdicts")
         .unwrap();
-    for (id, cents) in [("1", 100_i64), ("2", 700), ("1", 100)] {
+    for (id, cents) in [("p1", 100_i64), ("p2", 700), ("p1", 100)] {
         client.request("a", cents).id(id).timeout(TIMEOUT).await.unwrap();
     }
     let mistyped = site
@@ -237,6 +237,7 @@ async fn replies_are_matched_by_correlation_id_without_rejected_requests() {
         report["not_compared"] == 1 && example["live"] == 700 && example["follower"] == 500,
         "{report}"
     );
+    assert!(example["key"] == "a" && example["request_id"] == "p2", "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
