@@ -117,6 +117,9 @@ impl Source {
 }
 
 fn no_host_error(source: &Source, partition: i32) -> Error {
+    if let Some(closed) = source.closed_error() {
+        return Error::new(ErrorKind::Retry, closed.message()).advised("query a running instance");
+    }
     let what = format!(
         "no instance is known to host partition {partition} of store `{}`",
         source.store

@@ -395,7 +395,7 @@ impl Source {
     }
 
     /// Returns a `NotHere` error if the instance is stopping or has stopped. It replaces any temporary error.
-    fn closed_error(&self) -> Option<Error> {
+    pub(super) fn closed_error(&self) -> Option<Error> {
         let open = matches!(
             self.queries.state.state(),
             State::Created | State::Rebalancing | State::Running
