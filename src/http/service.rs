@@ -61,6 +61,22 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// ```
 /// use millstream::{http::HttpService, prelude::*};
 ///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let builder = StreamsBuilder::new();
+/// builder.stream::<String, i64>("orders").group_by_key().count_with("counts");
+/// let cluster = MemoryCluster::new();
+/// cluster.create_topics(&["orders"], 3)?;
+///
+/// let starting = KafkaStreams::builder("shop");
+/// // Start the service first, so that it serves probes while state is restored.
+/// tokio::spawn(HttpService::new(starting.handle()).serve(8080));
+/// let app = starting.start_on(cluster, builder.build()?).await?;
+/// # app.close(CloseOptions::default()).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
 /// # Queries
 ///
 /// Lookups and scans accept `?partition=N`, `?max_staleness_ms=N` and `?copies=true`. `/tables/NAME?key=KEY` also works
@@ -83,22 +99,6 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// # Limits
 ///
 /// The service handles 1,024 connections at a time, and a client must send its request within 10 s.
-///
-/// # #[tokio::main]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = StreamsBuilder::new();
-/// builder.stream::<String, i64>("orders").group_by_key().count_with("counts");
-/// let cluster = MemoryCluster::new();
-/// cluster.create_topics(&["orders"], 3)?;
-///
-/// let starting = KafkaStreams::builder("shop");
-/// // Start the service first, so that it serves probes while state is restored.
-/// tokio::spawn(HttpService::new(starting.handle()).serve(8080));
-/// let app = starting.start_on(cluster, builder.build()?).await?;
-/// # app.close(CloseOptions::default()).await?;
-/// # Ok(())
-/// # }
-/// ```
 ///
 /// # Web UI
 ///

@@ -59,6 +59,9 @@ const SPARE_THREADS: usize = 4;
 ///     .output("counts", counts.clone())
 ///     .run()?;
 /// assert_eq!((report.read, report.written), (3, 3));
+/// assert_eq!(counts.take().iter().map(|row| row.value).collect::<Vec<_>>(), [Some(1), Some(1), Some(2)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 ///
 /// # Differences from a live run
 ///
@@ -73,9 +76,6 @@ const SPARE_THREADS: usize = 4;
 ///   to choose such a topic per record.
 /// - Only rows with request headers get replies, which have the key `()`.
 /// - Changelogs are discarded, and record sizes are not checked against the limits of a broker.
-/// assert_eq!(counts.take().iter().map(|row| row.value).collect::<Vec<_>>(), [Some(1), Some(1), Some(2)]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[must_use = "call `run`"]
 pub struct Replay {
     topology: Topology,
