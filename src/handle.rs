@@ -226,19 +226,36 @@ impl StreamsHandle {
         loop {
             self.wait_until_open(timeout.saturating_sub(start.elapsed())).await?;
             // Check for unfinished historical input first, so that the lag includes all records that it has caused.
-            let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
-            let remaining = blocking(move || progress.remaining()).await?;
+            let awaits_history = self.awaits_history();
+            let remaining = self.read_progress((start, timeout), Progress::remaining).await?;
             let left = remaining.records.max(awaits_history.into());
             target = target.or(remaining.max_fetched_ms.filter(|_| left == 0));
             if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
                 self.until_state_is_visible().await?;
-                self.until_output_is_visible().await?;
+                self.until_output_is_visible((start, timeout)).await?;
                 return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
             }
             if start.elapsed() > timeout {
                 return Err(not_caught_up(left, timeout));
             }
             self.running()?.controls.request_commit();
+            tokio::time::sleep(LAG_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Retries while a coordinator or a leader moves, until a wait with this start and timeout is over.
+    pub(crate) async fn read_progress<T: Send + 'static>(
+        &self,
+        (start, timeout): (Instant, Duration),
+        read: impl FnOnce(&Progress) -> Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        loop {
+            let (progress, read) = (self.running()?.progress.clone(), read.clone());
+            match blocking(move || read(&progress)).await {
+                Err(error)
+                    if error.kind() == ErrorKind::Retry && start.elapsed() < timeout && !self.state().is_final() => {}
+                result => return result,
+            }
             tokio::time::sleep(LAG_CHECK_INTERVAL).await;
         }
     }
@@ -291,15 +308,15 @@ impl StreamsHandle {
 
     /// Waits until `read_committed` consumers can read the results. Brokers acknowledge a commit before they have
     /// written the transaction marker to every partition.
-    async fn until_output_is_visible(&self) -> Result<()> {
-        let (start, progress) = (Instant::now(), self.running()?.progress.clone());
-        let shared_progress = progress.clone();
-        let results = Arc::new(blocking(move || shared_progress.output_end_offsets()).await?);
+    async fn until_output_is_visible(&self, wait: (Instant, Duration)) -> Result<()> {
+        let results = Arc::new(self.read_progress(wait, Progress::output_end_offsets).await?);
+        let start = Instant::now();
         // The end offsets may include uncommitted results of newer records, which need another commit.
         self.running()?.controls.request_commit();
         loop {
-            let (shared_progress, results) = (progress.clone(), results.clone());
-            let Some(hidden) = blocking(move || shared_progress.partition_with_hidden_output(&results)).await? else {
+            let results = results.clone();
+            let hidden = self.read_progress(wait, move |progress| progress.partition_with_hidden_output(&results));
+            let Some(hidden) = hidden.await? else {
                 return Ok(());
             };
             if start.elapsed() > VISIBILITY_TIMEOUT {

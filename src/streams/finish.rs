@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::KafkaStreams;
 use crate::{
+    client::Progress,
     error::{Error, ErrorKind, Result},
-    runtime::instance::spawn::{ThreadControls, blocking},
+    runtime::instance::spawn::ThreadControls,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -35,8 +36,7 @@ impl KafkaStreams {
         let mut before = None;
         loop {
             self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
-            let progress = running.progress.clone();
-            let remaining_work = blocking(move || progress.remaining()).await?;
+            let remaining_work = self.handle.read_progress((start, timeout), Progress::remaining).await?;
             let stage = (remaining_work.records == 0).then_some(remaining_work.open_stage);
             // `stage` is the first stage with open windows, or `u32::MAX` if all are closed. Act only if two polls in a
             // row agree, because committed offsets can become visible before the output of their transaction.

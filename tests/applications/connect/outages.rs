@@ -21,6 +21,7 @@ enum Fault {
     CommitsInDoubt,
     /// Heartbeats fail too, so the group may give the split to another instance.
     Isolated,
+    CoordinatorMoves,
 }
 
 #[derive(Default)]
@@ -42,6 +43,9 @@ impl Network for Outage {
             (Fault::CommitsInDoubt, RequestKind::EndTransaction) => {
                 message.arrive().ok();
                 message.refuse(error);
+            }
+            (Fault::CoordinatorMoves, RequestKind::FetchOffsets) => {
+                message.refuse(ClusterError::new(ErrorClass::Retry, codes::NOT_COORDINATOR, "moved"));
             }
             _ => drop(message.arrive()),
         }
@@ -126,4 +130,16 @@ async fn message_that_outlives_the_retention_during_an_outage_is_invalid() {
     broker.publish([old]);
     assert_error(&error_of(&app).await, ErrorKind::Processing, "retention.ms");
     assert_eq!(broker.lock().acknowledged, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_outlasts_a_move_of_the_coordinator() {
+    let (env, outage) = (TestEnv::new(), Arc::new(Outage::default()));
+    let app = start_app(env.app("a"), &env.cluster.through(outage.clone()), copy_topology()).await;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    outage.set(Fault::CoordinatorMoves);
+    let mut finished = std::pin::pin!(app.finish(TIMEOUT));
+    assert!(tokio::time::timeout(millis(300), &mut finished).await.is_err());
+    outage.set(Fault::None);
+    finished.await.unwrap();
 }
