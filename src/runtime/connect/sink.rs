@@ -258,8 +258,7 @@ impl SinkWorker {
             Some(FromWriter::Written(records, is_stored)) => {
                 offset.is_stored = is_stored;
                 fail_point("sink-written");
-                self.flow
-                    .on_written(records.last().map_or(offset.next, |last| last.offset + 1), offset);
+                self.flow.on_written(&records, offset);
                 (records.len(), None)
             }
             Some(FromWriter::Failed(mut records, durable, error)) => {
