@@ -375,6 +375,12 @@ fn a_drained_task_that_is_reopened_does_not_stall_a_forced_promotion() {
 #[test]
 fn a_forced_promotion_repeats_nothing_from_before_the_last_switch() {
     run_without_failure(4_294_967_296_468..4_294_967_296_469);
+    run_without_failure(4_294_967_300_927..4_294_967_300_928);
+}
+
+#[test]
+fn aborted_input_does_not_move_a_version_beyond_its_successor() {
+    run_without_failure(4_294_967_300_585..4_294_967_300_586);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::{
         },
         shared::blueprint::Blueprint,
     },
-    task::order::version::SourceOffsets,
+    task::order::version::{SourceOffsets, results_topic},
 };
 
 const POLL: Duration = Duration::from_millis(25);
@@ -111,7 +111,7 @@ impl Coordinator<'_> {
         else {
             return Err(pending("the request has not been read"));
         };
-        let (step, mut ends) = (switch.step, SourceOffsets::new());
+        let (step, mut ends, mut results) = (switch.step, SourceOffsets::new(), Vec::new());
         match switch.phase {
             Phase::Prepare => {
                 self.check(&switch).await?;
@@ -132,13 +132,15 @@ impl Coordinator<'_> {
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
                 self.handover.save_tables(&mut self.log, &switch).await?;
                 ends = self.new.journal_ends(&mut self.log)?;
+                let withheld = self.log.bounds(&[results_topic(&switch.from)])?;
+                results.extend(withheld.into_iter().map(|(_, range)| range.end));
             }
             Phase::Publish => self.handover.publish(&mut self.log, &switch).await?,
         }
         let now_ms = self.log.timer.now().wall_ms;
         let change = |service: &mut Service| {
             if service.switch.as_ref().is_some_and(|current| current.step == step) {
-                enter_next_phase(service, switch.clone(), &ends, now_ms);
+                enter_next_phase(service, switch.clone(), &ends, &results, now_ms);
             }
             Ok(())
         };
@@ -270,8 +272,8 @@ fn check_coverage(b: &Blueprint, version: &Version, now_ms: i64) -> Result<()> {
     Ok(())
 }
 
-/// `ends` has the ends of the candidate's journals after a drain.
-fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffsets, now_ms: i64) {
+/// After a drain, `ends` has the ends of the candidate's journals, and `results` those of the other version's results topic.
+fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffsets, results: &[i64], now_ms: i64) {
     switch.step = service.generation;
     switch.phase = match switch.phase {
         Phase::Prepare => Phase::Pause,
@@ -293,6 +295,7 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
                     starts,
                     tables,
                 });
+                version.first_results = results.to_vec();
                 version.retired = version.retired.take().or(version.program.obstacle.clone());
             } else if *id == switch.to {
                 version.follows = None;

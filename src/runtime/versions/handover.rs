@@ -237,7 +237,10 @@ impl<'a> Handover<'a> {
 async fn results_in_doubt(log: &mut Log<'_>, switch: &Switch) -> AttemptResult<Writes> {
     let mut writes = Writes::new();
     if let Some(from) = switch.in_doubt_from.filter(|_| switch.force == Some(InDoubt::Repeat)) {
-        let ranges = log.bounds(&[results_topic(&switch.to)])?;
+        let mut ranges = log.bounds(&[results_topic(&switch.to)])?;
+        for ((_, range), first) in ranges.iter_mut().zip(&log.service.version(&switch.to)?.first_results) {
+            range.start = range.start.max(*first);
+        }
         log.scan(ranges, |_, record| {
             if let Some(Withheld {
                 topic,

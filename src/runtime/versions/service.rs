@@ -33,6 +33,8 @@ pub struct Version {
     /// The wall-clock time of that change.
     pub role_since_ms: i64,
     pub follows: Option<Follows>,
+    /// The end offsets of its results topic when it was last replaced. Earlier results are never in doubt.
+    pub first_results: Vec<i64>,
     /// Why it must not run again.
     pub retired: Option<String>,
     pub program: Program,
