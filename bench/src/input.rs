@@ -8,7 +8,7 @@ use std::{
 use nexmark::{
     EventGenerator,
     config::NexmarkConfig,
-    event::{Event, EventType},
+    event::{Bid, Event, EventType},
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,10 +30,14 @@ pub enum Data {
     Auctions,
     /// Nexmark bids by auction.
     Bids,
+    /// Bids by auction, from this number of equally active bidders.
+    Bidders(u64),
     /// Persons with random keys.
     Profiles,
     /// Bids whose keys are drawn from the keys of `Profiles`, with a skewed distribution.
     Lookups,
+    /// Like `Lookups`, with two bids for three profiles.
+    FewerLookups,
     /// Bids keyed by visitor. Keys are drawn with skew from a set of `visitors`, which changes every `bids` records.
     Visits { bids: u64, visitors: u64 },
     /// Two days of payments, with this average number per card.
@@ -92,7 +96,22 @@ impl Data {
             Ok(match self {
                 Self::Persons | Self::Auctions | Self::Bids => next(&mut events)?,
                 Self::Profiles => (random(n), next(&mut events)?.1, start + n / 100),
-                Self::Lookups => (random(skewed(n, records)), next(&mut events)?.1, start + HOUR + n / 100),
+                Self::Bidders(bidders) => {
+                    let (auction, bid, time) = next(&mut events)?;
+                    let bid = Bid {
+                        bidder: usize::try_from(random(n) % bidders)?,
+                        ..serde_json::from_slice(&bid)?
+                    };
+                    (auction, serde_json::to_vec(&bid)?, time)
+                }
+                Self::Lookups | Self::FewerLookups => {
+                    let rows = if self == Self::Lookups {
+                        records
+                    } else {
+                        records * 3 / 2
+                    };
+                    (random(skewed(n, rows)), next(&mut events)?.1, start + HOUR + n / 100)
+                }
                 Self::Visits { bids, visitors } => (
                     n / bids * visitors + skewed(n, visitors),
                     next(&mut events)?.1,

@@ -20,6 +20,13 @@ pub fn median(values: impl Iterator<Item = f64>) -> f64 {
     f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }
 
+/// Formats the median, the lowest and the highest of one or more values.
+pub fn median_and_range(values: impl Iterator<Item = f64> + Clone) -> String {
+    let low = values.clone().fold(f64::INFINITY, f64::min);
+    let high = values.clone().fold(0.0, f64::max);
+    format!("{:.2} ({low:.2} to {high:.2})", median(values))
+}
+
 /// Returns percentiles of `latencies` in seconds, or `None` if there are no latencies.
 pub fn percentiles<const N: usize>(mut latencies: Vec<Duration>, percents: [usize; N]) -> Option<[f64; N]> {
     latencies.sort_unstable();

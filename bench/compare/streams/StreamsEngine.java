@@ -26,6 +26,7 @@ import org.rocksdb.WriteBufferManager;
 public final class StreamsEngine implements Engine {
     private static volatile Cache blockCache;
     private static volatile WriteBufferManager writeBuffers;
+    private static boolean hasTransactionalStores;
 
     private final AtomicLong restored = new AtomicLong();
     private KafkaStreams streams;
@@ -33,6 +34,7 @@ public final class StreamsEngine implements Engine {
 
     public static void main(String[] arguments) throws Exception {
         RocksDB.loadLibrary();
+        hasTransactionalStores = List.of(arguments).contains("transactional");
         new StreamsEngine().serve();
     }
 
@@ -105,6 +107,7 @@ public final class StreamsEngine implements Engine {
         config.put("bootstrap.servers", job.bootstrap());
         config.put("state.dir", job.stateDir());
         config.put("processing.guarantee", job.exactlyOnce() ? "exactly_once_v2" : "at_least_once");
+        config.put("enable.transactional.statestores", hasTransactionalStores);
         config.put("commit.interval.ms", job.commitMs());
         config.put("num.stream.threads", job.threads());
         config.put("statestore.cache.max.bytes", job.cacheBytes());

@@ -55,10 +55,8 @@ final class Topologies {
                 .join(stream(1, Auction.class).filter((id, auction) -> auction.category == 10),
                     (bid, auction) -> new ExpandedBid(bid, auction), JOIN, StreamJoined.with(LONG, json(Bid.class), json(Auction.class))));
             case "filter" -> write(Price.class, bids().filter((auction, bid) -> bid.price >= 100_000).mapValues(Price::of));
-            case "windows" -> writeWindows(Statistics.class, bids()
-                .groupBy((auction, bid) -> bid.bidder, grouped(Bid.class)).windowedBy(TEN_SECONDS)
-                .aggregate(Statistics::new, (bidder, bid, sum) -> sum.add(bid), Materialized.with(LONG, json(Statistics.class)))
-                .toStream());
+            case "windows" -> windows(TEN_SECONDS);
+            case "minute-windows" -> windows(TimeWindows.ofSizeAndGrace(Duration.ofMinutes(1), GRACE));
             case "table" -> write(Contact.class, stream(1, Bid.class)
                 .join(table(0, Person.class), (bid, person) -> Contact.of(bid.auction, person)));
             case "foreign-key" -> write(Contact.class, table(1, Auction.class)
@@ -99,6 +97,12 @@ final class Topologies {
             default -> throw new IllegalArgumentException("unknown topology " + job.topology());
         }
         return builder.build();
+    }
+
+    private void windows(TimeWindows windows) {
+        writeWindows(Statistics.class, bids().groupBy((auction, bid) -> bid.bidder, grouped(Bid.class)).windowedBy(windows)
+            .aggregate(Statistics::new, (bidder, bid, sum) -> sum.add(bid), Materialized.with(LONG, json(Statistics.class)))
+            .toStream());
     }
 
     /** Without a record cache, each result has the correlation header of its request. Retries are not recognized. */

@@ -29,7 +29,12 @@ const MIMALLOC: &str = "libmimalloc.so.2";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 pub(crate) enum Engine {
     Millstream,
+    /// The build of Millstream that `--against` names.
+    #[value(skip)]
+    OtherBuild,
     KafkaStreams,
+    /// Kafka Streams with `enable.transactional.statestores`.
+    KafkaStreamsTransactional,
     /// Flink with state in RocksDB.
     Flink,
     /// Flink with state on the heap.
@@ -37,6 +42,10 @@ pub(crate) enum Engine {
 }
 
 impl Engine {
+    pub(crate) fn is_java(self) -> bool {
+        !matches!(self, Self::Millstream | Self::OtherBuild)
+    }
+
     pub(crate) fn is_flink(self) -> bool {
         matches!(self, Self::Flink | Self::FlinkHeap)
     }
@@ -46,7 +55,9 @@ impl fmt::Display for Engine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Millstream => "Millstream",
+            Self::OtherBuild => "Other build",
             Self::KafkaStreams => "Kafka Streams",
+            Self::KafkaStreamsTransactional => "Kafka Streams (transactional stores)",
             Self::Flink => "Flink (RocksDB)",
             Self::FlinkHeap => "Flink (heap)",
         })
@@ -107,11 +118,10 @@ impl Process {
     pub(crate) fn start(engine: Engine, options: &Options) -> Result<Self, BoxError> {
         let launcher = &options.launcher;
         let (program, arguments): (PathBuf, &[&str]) = match engine {
-            Engine::Millstream => (
-                options.program.clone().unwrap_or(std::env::current_exe()?),
-                &[instance::ARGUMENT],
-            ),
+            Engine::Millstream => (std::env::current_exe()?, &[instance::ARGUMENT]),
+            Engine::OtherBuild => (options.against.clone().ok_or("no other build")?, &[instance::ARGUMENT]),
             Engine::KafkaStreams => (launcher.into(), &["streams"]),
+            Engine::KafkaStreamsTransactional => (launcher.into(), &["streams", "transactional"]),
             Engine::Flink => (launcher.into(), &["flink", "rocksdb"]),
             Engine::FlinkHeap => (launcher.into(), &["flink", "hashmap"]),
         };

@@ -30,7 +30,7 @@ pub(crate) struct Harness<'a> {
 impl<'a> Harness<'a> {
     pub(crate) fn start(options: &'a Options, workloads: &[&Workload], broker: Broker) -> Result<Self, BoxError> {
         let mut jvms = HashMap::new();
-        for &engine in options.engines.iter().filter(|engine| **engine != Engine::Millstream) {
+        for &engine in options.engines.iter().filter(|engine| engine.is_java()) {
             if workloads.iter().any(|workload| workload.runs_on(engine)) {
                 jvms.insert(engine, Process::start(engine, options)?);
             }
@@ -52,6 +52,7 @@ impl<'a> Harness<'a> {
         // Each round runs every workload once. A slow period of the machine then affects only one run of a workload,
         // which the median ignores.
         let rounds = workloads.iter().map(|workload| options.runs(workload)).max();
+        let mut engines = options.engines.clone();
         for round in 1..=rounds.unwrap_or(0) {
             for (workload, duration) in workloads.iter().zip(&mut durations) {
                 let fits_time_limit = began.elapsed() + *duration < options.time_limit();
@@ -59,7 +60,7 @@ impl<'a> Harness<'a> {
                     continue;
                 }
                 let start = Instant::now();
-                for &engine in options.engines.iter().filter(|engine| workload.runs_on(**engine)) {
+                for &engine in engines.iter().filter(|engine| workload.runs_on(**engine)) {
                     if !report.is_abandoned(workload, engine) {
                         let outcome = self.run(options, workload, engine, options.records(workload));
                         for line in report.add(workload, engine, outcome) {
@@ -69,25 +70,22 @@ impl<'a> Harness<'a> {
                 }
                 *duration = start.elapsed();
             }
+            // A drift in the machine's speed must favour no engine.
+            engines.reverse();
         }
         report
     }
 
-    /// Runs each JVM on all its workloads at half size, and repeats them until the warm-up time has passed.
+    /// Runs each JVM on all its workloads with less input, and repeats them until the warm-up time has passed.
     pub(crate) fn warm_up(&mut self, workloads: &[&Workload]) {
         let options = self.options;
-        let needs_warm_up = |engine: &&Engine| **engine != Engine::Millstream && options.warm_up_seconds > 0;
+        let needs_warm_up = |engine: &&Engine| engine.is_java() && options.warm_up_seconds > 0;
         for &engine in options.engines.iter().filter(needs_warm_up) {
             let start = Instant::now();
             let all = workloads.iter().filter(|workload| workload.runs_on(engine));
             let repeated = all.clone().filter(|workload| !workload.runs_once).cycle();
             for workload in all.chain(repeated.take_while(|_| start.elapsed().as_secs() < options.warm_up_seconds)) {
-                let outcome = self.run(
-                    options,
-                    workload,
-                    engine,
-                    options.records(workload).min(4 * workload.records) / 2,
-                );
+                let outcome = self.run(options, workload, engine, options.warm_up_records(workload));
                 let outcome = outcome.map_or_else(|error| format!("FAILED: {error}"), |_| "done".to_owned());
                 println!(
                     "warm-up of {engine}, {:.0?}: {} {outcome}",
@@ -139,7 +137,7 @@ impl<'a> Harness<'a> {
     ) -> Result<(Vec<Sample>, T), BoxError> {
         let state = tempfile::tempdir()?;
         let job = self.job(options, workload, engine, inputs, state.path())?;
-        let reuses_process = engine != Engine::Millstream && workload.measure != Measure::Restart;
+        let reuses_process = engine.is_java() && workload.measure != Measure::Restart;
         let mut process = match reuses_process.then(|| self.jvms.remove(&engine)).flatten() {
             Some(process) => process,
             None => Process::start(engine, options)?,
@@ -189,7 +187,7 @@ impl<'a> Harness<'a> {
         }
         let records: u64 = inputs.iter().map(|input| input.records).sum();
         // Kafka Streams makes blocking calls, so it gets a thread for each partition to make them concurrent.
-        let blocks = engine == Engine::KafkaStreams && workload.topology == "async";
+        let blocks = engine.is_java() && workload.topology == "async";
         Ok(Job {
             id,
             topology: workload.topology.to_owned(),

@@ -18,6 +18,7 @@ use clap::Parser;
 use millstream_bench::{BoxError, digest, input, recommendations::load_clicks};
 
 use broker::Broker;
+use engine::Engine;
 use harness::Harness;
 use options::Options;
 
@@ -29,7 +30,10 @@ fn main() -> Result<(), BoxError> {
         Some(suite) if !suite.starts_with('-') => {}
         _ => return small::run(),
     }
-    let options = Options::parse();
+    let mut options = Options::parse();
+    if options.against.is_some() {
+        options.engines = vec![Engine::OtherBuild, Engine::Millstream];
+    }
     let workloads = options.workloads()?;
     options.clicks.as_deref().map(load_clicks).transpose()?;
     let broker = Broker::start(options.partitions, 1, |config| config)?;

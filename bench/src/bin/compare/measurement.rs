@@ -36,7 +36,7 @@ impl Measurement<'_> {
             .transpose()?;
         let first = self.measure_stage(workload.name, records, inputs.iter().map(|input| input.bytes).sum())?;
         let mut samples = vec![restart.unwrap_or(Sample { startup_s, ..first })];
-        if self.engine == Engine::Millstream && !self.job.bare {
+        if !self.engine.is_java() && !self.job.bare {
             samples[0].note += &format!("; started in {startup_s:.1} s");
         }
         if workload.counts_records {
@@ -47,6 +47,7 @@ impl Measurement<'_> {
             // A few `Ticks` records advance stream time, which fires half of the timers. Report the cost per timer.
             let (written, counted) = match data {
                 Data::Ticks => (30 * u64::from(options.partitions), records / 2),
+                Data::FewerLookups => (records * 2 / 3, records * 2 / 3),
                 _ => (records, records),
             };
             let input = self.broker.write(topic.clone(), data, written, workload.compression)?;
@@ -54,7 +55,7 @@ impl Measurement<'_> {
         }
         if workload.measure == Measure::Restoration {
             samples[0] = self.restore()?;
-        } else if options.restore && self.engine == Engine::Millstream {
+        } else if options.restore && !self.engine.is_java() {
             let Sample {
                 records,
                 seconds,
@@ -92,7 +93,7 @@ impl Measurement<'_> {
     fn restore(&mut self) -> Result<Sample, BoxError> {
         self.process.call("stop", self.timeout)?;
         std::fs::remove_dir_all(&self.job.state_dir)?;
-        if self.engine == Engine::Millstream {
+        if !self.engine.is_java() {
             *self.process = Process::start(self.engine, self.options)?;
         }
         self.start()

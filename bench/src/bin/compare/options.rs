@@ -6,13 +6,15 @@ use clap::{Parser, ValueEnum, value_parser};
 use crate::{
     engine::{Client, Engine},
     input::{Data, PROFILE_BYTES},
-    workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, RECOMMENDATIONS, SCALING, Workload},
+    workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, RECOMMENDATIONS, SCALING, SUSTAINED, Workload},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Suite {
     /// Nexmark queries and six other kinds of work on JSON.
     Real,
+    /// The six kinds of work with larger inputs and state.
+    Sustained,
     /// Async calls, rolling features, timers and TTL.
     Features,
     /// The neighbours of each item, from the file `--clicks`.
@@ -36,6 +38,9 @@ pub(crate) struct Options {
     /// Engines to run, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kafka-streams,millstream")]
     pub(crate) engines: Vec<Engine>,
+    /// Another build of this program, which becomes the only peer. Pass a copy, because each build replaces the last one.
+    #[arg(long, value_name = "BINARY", conflicts_with = "engines", value_parser = |path: &str| std::fs::canonicalize(path))]
+    pub(crate) against: Option<PathBuf>,
     /// A CSV file in time order, whose first columns are the numbers of a visit and an item.
     #[arg(long, required_if_eq("suite", "recommendations"))]
     pub(crate) clicks: Option<PathBuf>,
@@ -75,7 +80,7 @@ pub(crate) struct Options {
     /// Skips the second measurement of a workload, such as the join after loading a table.
     #[arg(long)]
     pub(crate) load_only: bool,
-    /// Preloads the system's mimalloc into Millstream.
+    /// Preloads the system's mimalloc into Millstream, but not into the build of `--against`.
     #[arg(long)]
     pub(crate) mimalloc: bool,
     /// Runs of each workload. Default: 3, but 1 for the workloads that take long or mostly wait.
@@ -84,8 +89,8 @@ pub(crate) struct Options {
     /// Minimum warm-up of each JVM.
     #[arg(long, default_value_t = 60)]
     pub(crate) warm_up_seconds: u64,
-    /// Skips repetitions that would end after this time. Default: no limit with `--runs`, else 14 for `real`, 3 for
-    /// `recommendations` and 5 for others.
+    /// Skips repetitions that would end after this time. Default: no limit with `--runs` or for `sustained`, else 14 for
+    /// `real`, 3 for `recommendations` and 5 for others.
     #[arg(long)]
     minutes: Option<u32>,
     /// Fails a measurement after this time. Default: a minute, and more for large inputs.
@@ -102,9 +107,6 @@ pub(crate) struct Options {
     pub(crate) at_least_once: bool,
     #[arg(skip)]
     pub(crate) client: Client,
-    /// Another build of this program, which runs Millstream.
-    #[arg(skip)]
-    pub(crate) program: Option<PathBuf>,
     /// A plain loop over the client replaces Millstream.
     #[arg(skip)]
     pub(crate) bare: bool,
@@ -117,6 +119,7 @@ impl Options {
         }
         let all = match self.suite {
             Suite::Real => REAL,
+            Suite::Sustained => SUSTAINED,
             Suite::Features => FEATURES,
             Suite::Recommendations => RECOMMENDATIONS,
             Suite::Scaling => SCALING,
@@ -146,13 +149,18 @@ impl Options {
         ((records as f64 * self.scale) as u64).max(100)
     }
 
+    pub(crate) fn warm_up_records(&self, workload: &Workload) -> u64 {
+        let divisor = if self.suite == Suite::Sustained { 10 } else { 2 };
+        self.records(workload).min(4 * workload.records) / divisor
+    }
+
     pub(crate) fn runs(&self, workload: &Workload) -> u16 {
         self.runs.unwrap_or(if workload.runs_once { 1 } else { 3 })
     }
 
     pub(crate) fn time_limit(&self) -> Duration {
         let default = match (self.runs, self.suite) {
-            (Some(_), _) => u32::MAX,
+            (Some(_), _) | (_, Suite::Sustained) => u32::MAX,
             (None, Suite::Real) => 14,
             (None, Suite::Recommendations) => 3,
             (None, _) => 5,
@@ -162,6 +170,7 @@ impl Options {
 
     pub(crate) fn timeout(&self, workload: &Workload, records: u64) -> Duration {
         let default = (60 * records.div_ceil(workload.records).max(1)).max(records / 20_000);
+        let default = default * if self.suite == Suite::Sustained { 5 } else { 1 };
         Duration::from_secs(self.timeout_seconds.map_or(default, u64::from))
     }
 }

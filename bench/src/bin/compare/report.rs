@@ -1,13 +1,18 @@
 //! Collects runs, compares their outputs, and formats medians and ratios as Markdown.
 //! A *stage* is a separately measured part of a workload, such as loading a table or joining with it.
-use millstream_bench::{BoxError, median};
+use millstream_bench::{BoxError, median, median_and_range};
 
 use crate::{digest::Digest, engine::Engine, options::Options, workloads::Workload};
+
+/// Shorter runs vary too much to tell two builds apart.
+const MIN_PAIRED_SECONDS: f64 = 10.0;
 
 /// One measurement.
 #[derive(Clone, Default)]
 pub(crate) struct Sample {
     pub(crate) name: &'static str,
+    /// The number of earlier runs of this workload on this engine, including failed ones.
+    pub(crate) round: usize,
     pub(crate) records: f64,
     pub(crate) input_mb: f64,
     pub(crate) seconds: f64,
@@ -64,6 +69,22 @@ impl Row {
     fn ratio(&self, other: &Self, metric: fn(&Sample) -> f64) -> f64 {
         self.median(metric) / other.median(metric)
     }
+
+    /// Formats the CPU ratios within each round. Its runs are adjacent, so they see a similar speed of the machine.
+    fn paired_cpu(&self, other: &Self) -> String {
+        let partner = |ours: &Sample| other.samples.iter().find(|theirs| theirs.round == ours.round);
+        let ratios = (self.samples.iter()).filter_map(|ours| Some(ours.cpu_us() / partner(ours)?.cpu_us()));
+        if ratios.clone().next().is_none() {
+            return "no pair".to_owned();
+        }
+        let is_short = other.engine == Engine::OtherBuild && self.median(|s| s.seconds) < MIN_PAIRED_SECONDS;
+        median_and_range(ratios)
+            + if is_short {
+                ", **short runs: raise --scale**"
+            } else {
+                ""
+            }
+    }
 }
 
 #[derive(Default)]
@@ -111,10 +132,14 @@ impl Report {
                 return vec![line];
             }
         };
+        let successes = self.outputs.iter().map(|(of, on, ..)| (of.name, *on));
+        let earlier = successes.chain(self.failures.iter().map(|(of, on, _)| (*of, *on)));
+        let round = earlier.filter(|run| *run == (workload.name, engine)).count();
         self.outputs.push((workload, engine, run.digest, run.expected));
         let (Ok(verdict) | Err(verdict)) = self.verdict(workload);
         let mut lines = Vec::new();
         for mut sample in run.samples {
+            sample.round = round;
             if run.is_cold {
                 sample.note.push_str(" **JVM restarted without warm-up**");
             }
@@ -168,16 +193,14 @@ impl Report {
         }
     }
 
-    fn millstream_row(&self, name: &str) -> Option<&Row> {
-        self.rows
-            .iter()
-            .find(|row| row.name == name && row.engine == Engine::Millstream)
+    fn row(&self, name: &str, engine: Engine) -> Option<&Row> {
+        self.rows.iter().find(|row| row.name == name && row.engine == engine)
     }
 
     pub(crate) fn tables(&self) -> String {
         let ratios = table(
             "Workload | Peer | Peer, CPU µs | Millstream, CPU µs | CPU ratio | Without JIT | Throughput ratio | \
-             Memory ratio | Bytes ratio | Output",
+             Memory ratio | Bytes ratio | Paired CPU ratio (range) | Output",
             self.rows.iter().filter_map(|row| self.ratios(row)),
         );
         let details = table(
@@ -191,7 +214,7 @@ impl Report {
 
     fn ratios(&self, peer: &Row) -> Option<String> {
         let ours = self
-            .millstream_row(peer.name)
+            .row(peer.name, Engine::Millstream)
             .filter(|_| peer.engine != Engine::Millstream)?;
         let (Ok(verdict) | Err(verdict)) = self.verdict(peer.workload);
         let cells = [
@@ -204,19 +227,22 @@ impl Report {
             ours.ratio(peer, |s| s.broker_mb),
         ];
         let cells = cells.map(|figure| format!("{figure:.2}")).join(" | ");
-        Some(format!("{} | {} | {cells} | {verdict}", peer.name, peer.engine))
+        let paired = ours.paired_cpu(peer);
+        Some(format!(
+            "{} | {} | {cells} | {paired} | {verdict}",
+            peer.name, peer.engine
+        ))
     }
 
     fn details(&self, row: &Row) -> String {
         let (Ok(verdict) | Err(verdict)) = self.verdict(row.workload);
-        let costs = || row.samples.iter().map(Sample::cpu_us);
         let same_stage = row
             .workload
             .baseline
             .map(|name| row.name.replace(row.workload.name, name));
-        let relative = same_stage.and_then(|name| self.millstream_row(&name)).map(|base| {
-            let (cpu, rate) = (row.ratio(base, Sample::cpu_us), row.ratio(base, Sample::rate));
-            format!("{cpu:.2} times the CPU and {rate:.2} times the rate of {}; ", base.name)
+        let relative = same_stage.and_then(|name| self.row(&name, row.engine)).map(|base| {
+            let (cpu, rate) = (row.paired_cpu(base), row.ratio(base, Sample::rate));
+            format!("{cpu} times the CPU and {rate:.2} times the rate of {}; ", base.name)
         });
         [
             row.name.to_owned(),
@@ -226,12 +252,7 @@ impl Report {
             row.samples.len().to_string(),
             format!("{:.1}", row.median(|s| s.seconds)),
             format!("{:.0}", row.median(Sample::rate)),
-            format!(
-                "{:.2} ({:.2} to {:.2})",
-                row.median(Sample::cpu_us),
-                costs().fold(f64::MAX, f64::min),
-                costs().fold(0.0, f64::max)
-            ),
+            median_and_range(row.samples.iter().map(Sample::cpu_us)),
             format!("{:.0} %", row.median(Sample::jit_percent)),
             format!("{:.0}", row.median(|s| s.peak_mib)),
             format!("{:.1}", row.median(|s| s.broker_mb)),
@@ -296,6 +317,18 @@ mod tests {
         assert!(report.is_valid() && report.tables().contains("| q1 | Kafka Streams | 8.00 | 2.00 | 0.25 |"));
         add(&mut report, Engine::Millstream, 2.0, 4, None);
         assert!(!report.is_valid() && report.tables().contains("UNEQUAL"));
+    }
+
+    #[test]
+    fn pairs_cancel_a_drift_and_skip_a_round_with_a_failure() {
+        let mut report = Report::default();
+        report.add(&REAL[0], Engine::OtherBuild, Err("no disk".into()));
+        add(&mut report, Engine::Millstream, 50.0, 5, None);
+        for (theirs, ours) in [(10.0, 9.4), (20.0, 19.0), (40.0, 38.4)] {
+            add(&mut report, Engine::OtherBuild, theirs, 5, None);
+            add(&mut report, Engine::Millstream, ours, 5, None);
+        }
+        assert!(report.tables().contains("| 0.95 (0.94 to 0.96), **short runs"));
     }
 
     #[test]

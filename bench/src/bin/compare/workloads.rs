@@ -98,6 +98,27 @@ pub(crate) const REAL: &[Workload] = &[
     },
 ];
 
+pub(crate) const SUSTAINED: &[Workload] = &[
+    Workload {
+        records: 5_000_000,
+        ..FILTER
+    },
+    Workload {
+        topology: "minute-windows",
+        ..workload("windows", &[Data::Bidders(20_000)], 1_500_000, Table)
+    },
+    Workload {
+        records: 3_000_000,
+        second_stage: Some(("table-join", Data::FewerLookups)),
+        ..TABLE
+    },
+    Workload {
+        records: 500_000,
+        ..FOREIGN_KEY
+    },
+    workload("sessions", &[MANY_VISITORS], 500_000, Table),
+];
+
 pub(crate) const FEATURES: &[Workload] = &[
     Workload {
         runs_once: true,
@@ -241,8 +262,10 @@ impl Workload {
 
     pub(crate) fn runs_on(&self, engine: Engine) -> bool {
         match engine {
-            Engine::Millstream => true,
-            Engine::KafkaStreams => self.expected_results.is_none() && self.vary.is_none(),
+            Engine::Millstream | Engine::OtherBuild => true,
+            Engine::KafkaStreams | Engine::KafkaStreamsTransactional => {
+                self.expected_results.is_none() && self.vary.is_none()
+            }
             Engine::Flink | Engine::FlinkHeap => matches!(self.name, "q1" | "q5" | "q8" | "q11"),
         }
     }

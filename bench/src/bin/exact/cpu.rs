@@ -5,7 +5,7 @@ use millstream::prelude::*;
 use millstream_bench::{
     digest::{Digest, Output},
     input::{Data, HOUR},
-    median,
+    median_and_range,
     usage::Usage,
 };
 
@@ -92,10 +92,4 @@ fn measure(
     };
     let digest = Digest::read(&harness.cluster, &run.close()?, output)?;
     Ok((cpu_s * 1e6 / records as f64, digest))
-}
-
-pub(crate) fn median_and_range(values: impl Iterator<Item = f64> + Clone) -> String {
-    let low = values.clone().fold(f64::INFINITY, f64::min);
-    let high = values.clone().fold(0.0, f64::max);
-    format!("{:.2} ({low:.2} to {high:.2})", median(values))
 }

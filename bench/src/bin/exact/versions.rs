@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 use millstream::{client::Requester, prelude::*, versions::Promotion};
 use millstream_bench::{
     digest::{Digest, Output},
+    median_and_range,
     usage::Usage,
 };
 use tokio::runtime::Runtime;
 
 use crate::{
     Options,
-    cpu::{median_and_range, write_backlog},
+    cpu::write_backlog,
     harness::{Harness, Run, TIMEOUT},
     topologies::{self, Mode, Part},
 };

@@ -70,8 +70,12 @@ struct Runner<'a, 'h> {
 
 pub(crate) fn run() -> Result<(), BoxError> {
     let options = Options::parse_from(std::env::args().skip(1));
-    if options.engines.iter().any(|engine| engine.is_flink()) {
-        return Err("Flink has none of these topologies; choose kafka-streams or millstream".into());
+    if options
+        .engines
+        .iter()
+        .any(|engine| !matches!(engine, Engine::KafkaStreams | Engine::Millstream))
+    {
+        return Err("this suite has only two engines; choose kafka-streams or millstream".into());
     }
     let runs = options.backlog_runs.max(1).to_string();
     let common = Common::parse_from(["compare", "backlog", "--runs", &runs]);

@@ -36,6 +36,9 @@ pub(crate) fn run() -> Result<(), BoxError> {
     }
     let mut common = common_options(options.partitions);
     common.warm_up_seconds = options.warm_up_seconds;
+    if options.transactional_stores {
+        common.engines = vec![Engine::KafkaStreamsTransactional, Engine::Millstream];
+    }
     let rows = selected_or_all(&options.workload).iter();
     let workloads: Vec<_> = rows.map(|row| row.workload(options.records, options.keys)).collect();
     let is_backlog = |workload: &&Workload| matches!(workload.measure, Measure::Processing | Measure::Restoration);
@@ -84,11 +87,12 @@ pub(crate) fn run() -> Result<(), BoxError> {
 
 /// Returns the title, engine and options of each column.
 fn columns(options: &Options, common: &Common, workload: &Workload) -> Vec<(String, Engine, Common)> {
-    let mut columns = vec![("Kafka Streams".to_owned(), Engine::KafkaStreams, common.clone())];
+    let mut columns = vec![("Kafka Streams".to_owned(), common.engines[0], common.clone())];
     let mut add = |title, client, program, bare| {
         let mut ours = common.clone();
-        (ours.client, ours.program, ours.bare) = (client, program, bare);
-        columns.push((title, Engine::Millstream, ours));
+        (ours.client, ours.against, ours.bare) = (client, program, bare);
+        let engine = ours.against.as_ref().map_or(Engine::Millstream, |_| Engine::OtherBuild);
+        columns.push((title, engine, ours));
     };
     for &client in selected_or_all(&options.client) {
         for build in [None].into_iter().chain(options.compare.iter().map(Some)) {

@@ -12,7 +12,7 @@ use crate::{
 
 /// Compares Millstream with Kafka Streams on small records, under each guarantee and with each client.
 #[derive(Parser)]
-#[command(after_help = "Other suites, each with its own --help: real, features, scaling, allocator")]
+#[command(after_help = "Other suites, each with its own --help: real, sustained, features, scaling, allocator")]
 pub(super) struct Options {
     /// Only these workloads (default: all).
     #[arg(long, value_enum)]
@@ -50,6 +50,9 @@ pub(super) struct Options {
     /// Another build of `compare` to alternate with. Pass a copy, because each build replaces the last one.
     #[arg(long, value_name = "NAME=BINARY", value_parser = parse_build)]
     pub(super) compare: Vec<(String, PathBuf)>,
+    /// Runs Kafka Streams with `enable.transactional.statestores`.
+    #[arg(long)]
+    pub(super) transactional_stores: bool,
     /// Minimum warm-up of the JVM.
     #[arg(long, default_value_t = 60)]
     pub(super) warm_up_seconds: u64,

@@ -120,11 +120,11 @@ pub(super) fn filter(app: &App<'_>) {
         .to(app.output());
 }
 
-pub(super) fn windows(app: &App<'_>) {
+pub(super) fn windows(app: &App<'_>, size: Duration) {
     app.use_json::<Statistics>();
     app.stream::<Bid>(0)
         .group_by(|_, bid| bid.bidder as i64)
-        .windowed_by(ten_seconds())
+        .windowed_by(TimeWindows::of(size).grace(GRACE))
         .aggregate(Statistics::default, |_, bid, statistics| statistics.with(bid))
         .to_stream()
         .select_key(window_key)
