@@ -2,6 +2,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
+    path::PathBuf,
     sync::Arc,
     thread,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -32,8 +33,9 @@ pub(crate) struct Input {
 pub(crate) struct Broker {
     admin: Box<dyn Admin>,
     pub(crate) cluster: KafkaCluster,
-    server: JvmCluster,
-    relay: Relay,
+    server: Arc<JvmCluster>,
+    log_dirs: Vec<PathBuf>,
+    relay: Arc<Relay>,
     /// The partition count of new topics.
     pub(crate) partitions: i32,
     start_ms: u64,
@@ -81,17 +83,31 @@ impl Broker {
         if brokers == 1 {
             config = config.second_listener(relayed, relay.port);
         }
-        let server = JvmCluster::start(&adjust(config))?;
+        let mut server = JvmCluster::start(&adjust(config))?;
         let cluster = KafkaCluster::connect(&server.bootstrap(), &[])?;
         Ok(Self {
             admin: cluster.admin("compare")?,
             cluster,
-            server,
-            relay,
+            log_dirs: server.log_dirs(0)?,
+            server: server.into(),
+            relay: relay.into(),
             partitions: partitions.into(),
             // Recent enough for the retention of changelogs, and early enough that no input is in the future.
             start_ms: (UNIX_EPOCH.elapsed()?.as_secs() / 3_600 - 16) * HOUR,
             shared: HashMap::new(),
+        })
+    }
+
+    /// Returns a handle for another thread, which knows the inputs that have been written so far.
+    pub(crate) fn share(&self) -> Result<Self, BoxError> {
+        Ok(Self {
+            admin: self.cluster.admin("compare")?,
+            cluster: self.cluster.clone(),
+            log_dirs: self.log_dirs.clone(),
+            server: self.server.clone(),
+            relay: self.relay.clone(),
+            shared: self.shared.clone(),
+            ..*self
         })
     }
 
@@ -203,7 +219,7 @@ impl Broker {
     /// Sums the log sizes of the job's own topics.
     pub(crate) fn topic_bytes_of(&mut self, job: &Job) -> Result<u64, BoxError> {
         let mut bytes = 0;
-        for directory in self.server.log_dirs(0)? {
+        for directory in &self.log_dirs {
             for partition in fs::read_dir(directory)? {
                 let partition = partition?;
                 if partition.file_name().to_string_lossy().starts_with(&job.id) {

@@ -13,6 +13,7 @@ use crate::{
     engine::{Engine, Job, Process},
     measurement::Measurement,
     options::Options,
+    pair::{Partner, pin},
     report::{Report, Run, Sample},
     workloads::{Measure, Workload},
 };
@@ -25,6 +26,7 @@ pub(crate) struct Harness<'a> {
     restarted: HashSet<Engine>,
     pub(crate) broker: Broker,
     jobs: u32,
+    partner: Option<Partner>,
 }
 
 impl<'a> Harness<'a> {
@@ -41,6 +43,7 @@ impl<'a> Harness<'a> {
             restarted: HashSet::new(),
             broker,
             jobs: 0,
+            partner: None,
         })
     }
 
@@ -60,12 +63,16 @@ impl<'a> Harness<'a> {
                     continue;
                 }
                 let start = Instant::now();
-                for &engine in engines.iter().filter(|engine| workload.runs_on(**engine)) {
-                    if !report.is_abandoned(workload, engine) {
-                        let outcome = self.run(options, workload, engine, options.records(workload));
-                        for line in report.add(workload, engine, outcome) {
-                            println!("[{:4} s] run {round}: {line}", began.elapsed().as_secs());
-                        }
+                let mut engines = engines.clone();
+                engines.retain(|engine| workload.runs_on(*engine) && !report.is_abandoned(workload, *engine));
+                let pair = <[Engine; 2]>::try_from(&*engines)
+                    .ok()
+                    .filter(|_| options.against.is_some());
+                let mut paired = pair.map(|pair| self.run_pair(workload, pair)).into_iter().flatten();
+                for engine in engines {
+                    let alone = || self.run(options, workload, engine, options.records(workload));
+                    for line in report.add(workload, engine, paired.next().unwrap_or_else(alone)) {
+                        println!("[{:4} s] run {round}: {line}", began.elapsed().as_secs());
                     }
                 }
                 *duration = start.elapsed();
@@ -74,6 +81,27 @@ impl<'a> Harness<'a> {
             engines.reverse();
         }
         report
+    }
+
+    fn run_pair(&mut self, workload: &Workload, engines: [Engine; 2]) -> [Result<Run, BoxError>; 2] {
+        let (options, records, [first, second]) = (self.options, self.options.records(workload), Partner::pair());
+        std::thread::scope(|scope| {
+            let runs = [(engines[0], first), (engines[1], second)].map(|(engine, partner)| {
+                self.inputs(&workload.options(options), workload, records)?;
+                let mut harness = Self::start(options, &[], self.broker.share()?)?;
+                (harness.jobs, harness.partner, self.jobs) = (self.jobs, Some(partner), self.jobs + 1);
+                Ok::<_, BoxError>(scope.spawn(move || harness.run(options, workload, engine, records)))
+            });
+            runs.map(|run| run?.join().map_err(|_| "the run has panicked")?)
+        })
+    }
+
+    fn inputs(&mut self, options: &Options, workload: &Workload, records: u64) -> Result<Vec<Input>, BoxError> {
+        self.broker.partitions = options.partitions.into();
+        let shares = workload.records_per_input(records);
+        shares
+            .map(|(data, share)| self.broker.input(data, share, workload.compression))
+            .collect()
     }
 
     /// Runs each JVM on all its workloads with less input, and repeats them until the warm-up time has passed.
@@ -104,11 +132,7 @@ impl<'a> Harness<'a> {
         records: u64,
     ) -> Result<Run, BoxError> {
         let options = workload.options(options);
-        self.broker.partitions = options.partitions.into();
-        let inputs = workload
-            .records_per_input(records)
-            .map(|(data, share)| self.broker.input(data, share, workload.compression));
-        let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
+        let inputs = self.inputs(&options, workload, records)?;
         let is_cold = self.restarted.contains(&engine);
         let measure = |job: &mut Measurement<'_>| job.measure_backlog(workload, &inputs);
         let read = |broker: &Broker, job: &Job| Digest::read(&broker.cluster, &job.output, workload.output);
@@ -142,6 +166,9 @@ impl<'a> Harness<'a> {
             Some(process) => process,
             None => Process::start(engine, options)?,
         };
+        if self.partner.is_some() {
+            pin(process.id())?;
+        }
         let timeout = options.timeout(workload, inputs.iter().map(|input| input.records).sum());
         let before = Usage::of(process.id())?;
         let samples = measure(&mut Measurement {
@@ -151,6 +178,7 @@ impl<'a> Harness<'a> {
             options,
             engine,
             timeout,
+            partner: self.partner.as_ref(),
         });
         let stopped = process.call("stop", timeout).and_then(|_| Usage::of(process.id()));
         if reuses_process && stopped.is_ok() {

@@ -8,6 +8,7 @@ mod instance;
 mod latency;
 mod measurement;
 mod options;
+mod pair;
 mod relay;
 mod report;
 mod small;
@@ -33,6 +34,8 @@ fn main() -> Result<(), BoxError> {
     let mut options = Options::parse();
     if options.against.is_some() {
         options.engines = vec![Engine::OtherBuild, Engine::Millstream];
+        // Each build gets half of a core, and should commit as many records at a time as it does alone.
+        options.commit_ms = options.commit_ms.saturating_mul(2);
     }
     let workloads = options.workloads()?;
     options.clicks.as_deref().map(load_clicks).transpose()?;

@@ -11,6 +11,7 @@ use crate::{
     engine::{Engine, Job, Process},
     input::Data,
     options::Options,
+    pair::Partner,
     report::Sample,
     workloads::{Measure, Workload},
 };
@@ -24,6 +25,8 @@ pub(crate) struct Measurement<'a> {
     pub(crate) options: &'a Options,
     pub(crate) engine: Engine,
     pub(crate) timeout: Duration,
+    /// Makes each stage begin and end together with that of another run.
+    pub(crate) partner: Option<&'a Partner>,
 }
 
 impl Measurement<'_> {
@@ -121,6 +124,7 @@ impl Measurement<'_> {
         let (pid, timeout) = (self.process.id(), self.timeout);
         let mut group = self.broker.group(self.job)?;
         let bytes_before = self.broker.topic_bytes_of(self.job)?;
+        self.partner.map(Partner::wait).transpose()?;
         let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
         self.process.call("resume", timeout)?;
         let mut lag = None;
@@ -150,6 +154,7 @@ impl Measurement<'_> {
             }
         };
         let (seconds, after) = (start.elapsed().as_secs_f64(), Usage::of(pid)?);
+        self.partner.map(Partner::wait).transpose()?;
         Ok(Sample {
             name,
             records: records as f64,

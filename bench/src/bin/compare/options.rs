@@ -38,7 +38,8 @@ pub(crate) struct Options {
     /// Engines to run, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kafka-streams,millstream")]
     pub(crate) engines: Vec<Engine>,
-    /// Another build of this program, which becomes the only peer. Pass a copy, because each build replaces the last one.
+    /// Another build of this program, as the only peer. Both run at once on one core, with twice the commit interval.
+    /// Pass a copy, because each build replaces the last one.
     #[arg(long, value_name = "BINARY", conflicts_with = "engines", value_parser = |path: &str| std::fs::canonicalize(path))]
     pub(crate) against: Option<PathBuf>,
     /// A CSV file in time order, whose first columns are the numbers of a visit and an item.
@@ -171,6 +172,7 @@ impl Options {
     pub(crate) fn timeout(&self, workload: &Workload, records: u64) -> Duration {
         let default = (60 * records.div_ceil(workload.records).max(1)).max(records / 20_000);
         let default = default * if self.suite == Suite::Sustained { 5 } else { 1 };
+        let default = default * if self.against.is_some() { 2 } else { 1 };
         Duration::from_secs(self.timeout_seconds.map_or(default, u64::from))
     }
 }

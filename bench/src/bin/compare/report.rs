@@ -70,7 +70,7 @@ impl Row {
         self.median(metric) / other.median(metric)
     }
 
-    /// Formats the CPU ratios within each round. Its runs are adjacent, so they see a similar speed of the machine.
+    /// Formats the CPU ratios within each round. Its runs are adjacent or concurrent, so they see a similar speed of the machine.
     fn paired_cpu(&self, other: &Self) -> String {
         let partner = |ours: &Sample| other.samples.iter().find(|theirs| theirs.round == ours.round);
         let ratios = (self.samples.iter()).filter_map(|ours| Some(ours.cpu_us() / partner(ours)?.cpu_us()));
