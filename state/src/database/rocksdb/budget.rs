@@ -2,15 +2,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options,
-    UniversalCompactOptions,
-};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
 
+use super::compaction::{has_long_lived_rows, use_universal_compaction};
 use super::write_memory::{MemtableAccount, WriteMemory};
 use super::{backlog, heads, open_files};
 use crate::format::{is_append_only, suffix_bytes};
-use crate::{StoreKind, StoreSpec, row_cache_bytes};
+use crate::{StoreSpec, row_cache_bytes};
 
 const MIB: usize = 1 << 20;
 const MEMTABLE_BYTES: usize = 16 * MIB;
@@ -135,11 +133,12 @@ impl Budget {
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
         // Partition indexes and filters, so that a read loads one block of each and large files need not fit into the
-        // cache. Only their top levels are pinned.
+        // cache. Their top levels are pinned, and all of a flushed file: it is small, and most lookups check it.
         blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         blocks.set_partition_filters(true);
         blocks.set_metadata_block_size(BLOCK_BYTES);
         blocks.set_pin_top_level_index_and_filter(true);
+        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
         // A commit's rows are sorted, so each insert can start from the position of the previous one.
         let mut options = options_from(INSERT_HINT_OPTION);
         options.set_block_based_table_factory(&blocks);
@@ -162,26 +161,4 @@ fn options_from(text: &str) -> Options {
     let options = Options::default().get_options_from_string(text);
     debug_assert!(options.is_ok(), "RocksDB rejects {text}");
     options.unwrap_or_default()
-}
-
-/// Returns whether the rows of a store are long-lived, which suits universal compaction. The other stores are queues.
-/// Their reads must skip tombstones, and leveled compaction removes tombstones sooner.
-fn has_long_lived_rows(kind: &StoreKind) -> bool {
-    matches!(
-        kind,
-        StoreKind::KeyValue { .. } | StoreKind::Window { .. } | StoreKind::Session { .. } | StoreKind::Versioned { .. }
-    )
-}
-
-/// Merges files of similar size, and merges all files once the newer files are twice as large as the oldest. All stores
-/// share the write buffers, so flushed files are small. Leveled compaction would rewrite a whole level for a few of
-/// them.
-fn use_universal_compaction(options: &mut Options) {
-    let mut universal = UniversalCompactOptions::default();
-    universal.set_size_ratio(50);
-    universal.set_min_merge_width(6);
-    universal.set_max_size_amplification_percent(200);
-    options.set_compaction_style(DBCompactionStyle::Universal);
-    options.set_universal_compaction_options(&universal);
-    options.set_level_zero_file_num_compaction_trigger(10);
 }
