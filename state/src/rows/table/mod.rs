@@ -637,10 +637,12 @@ impl HeldRows for Table {
                 continue;
             };
             let is_deleted = slot.value.is_none();
-            let should_evict = slot.change == Change::DirtyThenEvict || is_deleted && drops_deleted && !slot.cached;
             if slot.is_dirty() {
                 slot.unstored = is_deleted;
             }
+            // Each record of a session leaves a deleted row, which would displace the live ones.
+            let is_gone = is_deleted && drops_deleted && (slot.unstored || !slot.cached);
+            let should_evict = slot.change == Change::DirtyThenEvict || is_gone;
             slot.change = Change::None;
             if should_evict && slot.pending_position().is_none() {
                 self.bytes = self.bytes.saturating_sub(row_bytes(key, slot.value()));

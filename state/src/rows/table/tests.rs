@@ -388,3 +388,21 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
         }
     }
 }
+
+#[test]
+fn former_keys_of_a_cached_session_take_no_memory_after_a_commit() {
+    let (mut database, mut table) = (CountingDatabase::new(), Table::new(0, false, 4, 1 << 20));
+    let context = crate::RecordContext::new("in".into(), 0, 0, 0);
+    for end in 1..=100 {
+        table.put_pending(&database, &key(end - 1), None, -1, &context).unwrap();
+        table
+            .put_pending(&database, &key(end), Some(b"v"), -1, &context)
+            .unwrap();
+    }
+    for position in table.pending_order() {
+        table.take_pending(position).unwrap();
+    }
+    commit(&mut table, &mut database);
+    assert_eq!(table.bytes, row_bytes(&key(100), Some(b"v")));
+    assert_eq!(table.page(&database, ALL, false, 1_000).unwrap().len(), 1);
+}
