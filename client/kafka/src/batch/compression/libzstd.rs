@@ -5,8 +5,8 @@ use super::DecompressError;
 
 /// The default level of both zstd and Kafka's clients.
 const LEVEL: i32 = 3;
-/// The initial size of the output buffer, which grows as it fills.
-const INITIAL_BYTES: usize = 64 << 10;
+/// The largest size of a block.
+const BLOCK_BYTES: usize = 128 << 10;
 
 pub(crate) struct Encoder {
     context: CCtx<'static>,
@@ -30,11 +30,12 @@ impl Encoder {
     }
 }
 
-pub(crate) struct Decoder(DCtx<'static>);
+/// Has a buffer for one block, so that a small batch gets a small allocation.
+pub(crate) struct Decoder(DCtx<'static>, Vec<u8>);
 
 impl Default for Decoder {
     fn default() -> Self {
-        Self(DCtx::create())
+        Self(DCtx::create(), Vec::new())
     }
 }
 
@@ -44,33 +45,23 @@ impl Decoder {
         let corrupt = |_| DecompressError::Corrupt;
         self.0.reset(ResetDirective::SessionOnly).map_err(corrupt)?;
         let mut from = InBuffer::around(input);
-        let mut filled = 0;
+        self.1.resize(BLOCK_BYTES, 0);
         loop {
-            if filled == out.len() {
-                if filled > limit {
-                    return Err(DecompressError::TooLarge);
-                }
-                let more = filled.max(INITIAL_BYTES);
-                out.resize((filled + more).min(limit + 1), 0);
-            }
-            let mut to = OutBuffer::around(&mut out[filled..]);
+            let mut to = OutBuffer::around(&mut self.1[..]);
             let expected = self.0.decompress_stream(&mut to, &mut from).map_err(corrupt)?;
             let written = to.pos();
-            filled += written;
+            if written > limit - out.len() {
+                return Err(DecompressError::TooLarge);
+            }
+            out.extend_from_slice(&self.1[..written]);
             let all_read = from.pos() == input.len();
             if expected == 0 && all_read {
-                break;
+                return Ok(());
             }
-            if all_read && filled < out.len() {
+            if all_read && written < BLOCK_BYTES {
                 // The input is exhausted and the output has room, so the frame is truncated.
                 return Err(DecompressError::Corrupt);
             }
-        }
-        out.truncate(filled);
-        if filled > limit {
-            Err(DecompressError::TooLarge)
-        } else {
-            Ok(())
         }
     }
 }

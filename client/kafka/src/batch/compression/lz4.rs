@@ -48,39 +48,39 @@ struct Frame {
     block_checksums: bool,
 }
 
-pub(super) fn decompress(input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
-    let (frame, mut rest) = header(input).ok_or(DecompressError::Corrupt)?;
-    loop {
-        let (length_field, tail) = rest.split_first_chunk().ok_or(DecompressError::Corrupt)?;
-        let length_field = u32::from_le_bytes(*length_field);
-        if length_field == 0 {
-            return Ok(());
-        }
-        let length = (length_field & !UNCOMPRESSED) as usize;
-        let (block, tail) = tail.split_at_checked(length).ok_or(DecompressError::Corrupt)?;
-        rest = tail;
-        if frame.block_checksums {
-            rest = rest.get(4..).ok_or(DecompressError::Corrupt)?;
-        }
-        let begin = out.len();
-        let room = limit - begin;
-        if length_field & UNCOMPRESSED != 0 {
-            if length > room {
+/// Has a buffer for one block. A frame declares only the largest size of its blocks, and reserving that for each small
+/// batch would cost more than the copy.
+#[derive(Default)]
+pub(crate) struct Decoder(Vec<u8>);
+
+impl Decoder {
+    pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
+        let (frame, mut rest) = header(input).ok_or(DecompressError::Corrupt)?;
+        loop {
+            let (length_field, tail) = rest.split_first_chunk().ok_or(DecompressError::Corrupt)?;
+            let length_field = u32::from_le_bytes(*length_field);
+            if length_field == 0 {
+                return Ok(());
+            }
+            let length = (length_field & !UNCOMPRESSED) as usize;
+            let (block, tail) = tail.split_at_checked(length).ok_or(DecompressError::Corrupt)?;
+            rest = tail;
+            if frame.block_checksums {
+                rest = rest.get(4..).ok_or(DecompressError::Corrupt)?;
+            }
+            let block = if length_field & UNCOMPRESSED == 0 {
+                let largest = frame.block_bytes.min(length.saturating_mul(MAX_RATIO));
+                self.0.resize(self.0.len().max(largest), 0);
+                let written = decompress_into(block, &mut self.0[..largest]).map_err(|_| DecompressError::Corrupt)?;
+                &self.0[..written]
+            } else {
+                block
+            };
+            if block.len() > limit - out.len() {
                 return Err(DecompressError::TooLarge);
             }
             out.extend_from_slice(block);
-            continue;
         }
-        let largest = frame.block_bytes.min(length.saturating_mul(MAX_RATIO));
-        out.resize(begin + largest.min(room), 0);
-        // If there was room for the largest possible block, a failure means that the input is corrupt.
-        let too_small = if largest > room {
-            DecompressError::TooLarge
-        } else {
-            DecompressError::Corrupt
-        };
-        let written = decompress_into(block, &mut out[begin..]).map_err(|_| too_small)?;
-        out.truncate(begin + written);
     }
 }
 

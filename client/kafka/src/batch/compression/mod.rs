@@ -66,6 +66,7 @@ pub(crate) enum DecompressError {
 #[derive(Default)]
 pub(crate) struct Decompressor {
     zstd: ZstdDecoder,
+    lz4: lz4::Decoder,
 }
 
 impl Decompressor {
@@ -87,7 +88,7 @@ impl Decompressor {
             }
             Codec::Gzip => gzip::decompress(input, limit, out),
             Codec::Snappy => snappy::decompress(input, limit, out),
-            Codec::Lz4 => lz4::decompress(input, limit, out),
+            Codec::Lz4 => self.lz4.decompress(input, limit, out),
             Codec::Zstd => self.zstd.decompress(input, limit, out),
         }
     }

@@ -72,6 +72,14 @@ fn partly_incompressible_input_round_trips() {
 }
 
 #[test]
+fn small_batch_takes_little_memory() {
+    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let batch = decompressed(codec, &compressed(codec, &text(2_000)), 1 << 20).unwrap();
+        assert!(batch.capacity() <= 8_192, "{codec:?}: {}", batch.capacity());
+    }
+}
+
+#[test]
 fn output_above_the_limit_is_rejected() {
     let zeros = vec![0; 3 << 20];
     for codec in ALL {
