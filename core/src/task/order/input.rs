@@ -84,9 +84,7 @@ impl Input {
                 merge.held() < limit as u64 || merge.peek().is_none_or(|head| head > merge.bound())
             }
             // Aborted records would move the position beyond the one from which the next version continues.
-            InputOrder::Source(source) if source.until < 0 && source.sealed.time() > source.complete.reached.max(0) => {
-                false
-            }
+            InputOrder::Source(source) if source.is_sealed() => false,
             InputOrder::Source(source) if source.scan != Scan::Off => true,
             _ => self.buffered() < limit,
         }

@@ -83,6 +83,11 @@ impl Source {
         time
     }
 
+    /// Returns whether the promotion in progress has stopped the partition. The promise of an earlier one has passed.
+    pub(super) fn is_sealed(&self) -> bool {
+        self.until < 0 && self.sealed.time() > self.complete.reached.max(0)
+    }
+
     pub(super) fn is_trusted(&self, clock: i64) -> bool {
         clock <= self.wall_ms.saturating_add(MAX_SKEW_MS)
     }
