@@ -29,7 +29,7 @@ const MIN_PARTITION_BYTES: usize = 64 << 10;
 const LANE_DELAY: Duration = Duration::from_millis(10);
 /// With at least `MANY_PARTITIONS`, `send_requests` runs at most once per this delay times the partition count. Each
 /// run visits every partition, so a run whenever any partition's buffer is low would take quadratic time.
-const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(5);
+const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(20);
 const MANY_PARTITIONS: u32 = 64;
 
 impl NativeConsumer {
@@ -45,8 +45,10 @@ impl NativeConsumer {
         }
         let mut partitions_due = self.partitions_to_request(now);
         // Group by broker and request type. Partitions that have received records least often come first in a group.
-        partitions_due
-            .sort_by_key(|(node, needs_list_offsets, served_count, _)| (*node, *needs_list_offsets, *served_count));
+        // Adjacent partitions of a topic share one entry of the request.
+        partitions_due.sort_by_key(|(node, needs_list_offsets, served_count, requested)| {
+            (*node, *needs_list_offsets, *served_count, requested.topic_id)
+        });
         let mut has_queued_request = false;
         for group in partitions_due.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
             let Some(&(node, needs_list_offsets, ..)) = group.first() else {

@@ -136,7 +136,7 @@ impl OffsetMetadata {
             .sum();
         let mut free_bytes = (TARGET_LENGTH / 4 * 3).saturating_sub(HEAD_BYTES + used_bytes);
         let mut word_count = 0;
-        while let Some(remaining_bytes) = free_bytes.checked_sub(ENTRY_BYTES + names::word(word_count).len()) {
+        while let Some(remaining_bytes) = free_bytes.checked_sub(ENTRY_BYTES + names::word_length(word_count)) {
             (free_bytes, word_count) = (remaining_bytes, word_count + 1);
         }
         entries.extend((0..).map(names::word).zip(packed::write(self, word_count)));

@@ -107,7 +107,8 @@ impl CommittedMetadata {
 }
 
 fn write(partition_time: i64, processors: &[(String, i64)]) -> String {
-    let mut bytes = Vec::with_capacity(16);
+    let entry_bytes: usize = processors.iter().map(|(name, _)| ENTRY_BYTES + name.len()).sum();
+    let mut bytes = Vec::with_capacity(HEAD_BYTES + entry_bytes);
     bytes.push(LATEST_VERSION);
     bytes.extend(partition_time.to_be_bytes());
     // The broker's size limit keeps lengths far below `i32::MAX`.

@@ -83,6 +83,11 @@ pub(super) fn word(index: usize) -> String {
     format!("{SHORT_PREFIX}{index}")
 }
 
+/// Returns the length of [`word`] without building it.
+pub(super) fn word_length(index: usize) -> usize {
+    SHORT_PREFIX.len_utf8() + index.max(1).ilog10() as usize + 1
+}
+
 pub(super) fn word_index(name: &str) -> Option<usize> {
     let index = usize::from(name.strip_prefix(SHORT_PREFIX)?.parse::<u16>().ok()?);
     (word(index) == name).then_some(index)
