@@ -144,5 +144,6 @@ impl<A> DecodedAggregates<A> {
 
 fn concatenate_key(parts: RowKey<'_>, key: &mut Vec<u8>) {
     key.clear();
+    key.reserve(parts.iter().map(|part| part.len()).sum());
     parts.iter().for_each(|part| key.extend_from_slice(part));
 }
