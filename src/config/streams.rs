@@ -352,8 +352,8 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets the process's record cache size, divided evenly among threads and their tasks. 0 disables caching, so that
-    /// every update is forwarded. Default: 10 MiB.
+    /// Sets the process's record cache size, divided evenly among threads and their stateful tasks. 0 disables caching,
+    /// so that every update is forwarded. Default: 10 MiB.
     ///
     /// `aggregate` and `reduce` keep a `json()` aggregate decoded while it is in the cache, and serialize it once per
     /// flush. This applies to grouped streams, tumbling and hopping windows, and sessions, unless another operator

@@ -228,7 +228,11 @@ impl TaskManager {
 
     /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
     fn memory_per_task(&self) -> (usize, usize) {
-        let (config, task_count) = (&self.cx.config, self.threads() * self.slots.len().max(1));
+        // Any task can cache the rows of a global store.
+        let has_globals = !self.cx.topology.global_stores().is_empty();
+        let has_rows = |id: &&TaskId| has_globals || self.subtopology(**id).is_some_and(|part| !part.stores.is_empty());
+        let (config, stateful_tasks) = (&self.cx.config, self.slots.keys().filter(has_rows).count());
+        let task_count = self.threads() * stateful_tasks.max(1);
         (
             config.record_cache_limit() / task_count,
             row_cache_bytes(config.state_memory_limit()) / task_count,
