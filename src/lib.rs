@@ -116,6 +116,10 @@ pub use task::order::{is_marker, unstamped};
 #[doc(inline)]
 pub use task::partition_of;
 
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The former name of [`Stall`].
 #[deprecated(note = "renamed to `Stall`")]
 pub type Standstill = Stall;
