@@ -1,3 +1,4 @@
+//! Checks that the compaction of a store follows its reads and writes.
 use std::time::{Duration, Instant};
 
 use super::*;
