@@ -6,9 +6,6 @@
 //! same batch as the rows, so rows and offsets agree after a power failure too.
 mod backlog;
 mod budget;
-mod compaction;
-#[cfg(test)]
-mod compaction_tests;
 mod heads;
 mod manifest;
 #[cfg(test)]
@@ -31,7 +28,6 @@ use rocksdb::{
 };
 
 pub(crate) use self::budget::Budget;
-use self::compaction::{Traffic, has_long_lived_rows};
 use self::write_memory::{AddedBytes, MemtableAccount};
 use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow, SortedRows, is_valid_range, write_rows};
 use crate::database::layout::{Layout, LayoutChange};
@@ -55,8 +51,6 @@ pub(crate) struct RocksDatabase {
     families: Vec<String>,
     checkpoints: Vec<Checkpoint>,
     family_options: Vec<Options>,
-    /// For each family with universal compaction. Empty in a read-only handle.
-    traffic: Vec<Option<Traffic>>,
     /// Tracks the memory of this database's memtables. `None` in a read-only handle.
     account: Option<Arc<MemtableAccount>>,
     checksum: manifest::Checksum,
@@ -97,10 +91,6 @@ impl RocksDatabase {
             checkpoints: vec![Checkpoint::default(); families.len()],
             families,
             family_options,
-            traffic: specs
-                .iter()
-                .map(|spec| has_long_lived_rows(&spec.kind).then(Traffic::default))
-                .collect(),
             account: Some(account),
             checksum: manifest::Checksum::default(),
             poisoned: false,
@@ -125,7 +115,6 @@ impl RocksDatabase {
             checkpoints: Vec::new(),
             families: self.families.clone(),
             family_options: self.family_options.clone(),
-            traffic: Vec::new(),
             account: None,
             checksum: manifest::Checksum::default(),
             poisoned: false,
@@ -223,23 +212,6 @@ impl RocksDatabase {
             .database
             .ingest_external_file_cf_opts(self.family(family)?, &ingest_options, vec![&path]);
         added.map_err(|error| self.error(&error))
-    }
-
-    fn count_reads(&self, family: usize, rows: usize) {
-        if let Some(Some(traffic)) = self.traffic.get(family) {
-            traffic.add_reads(rows);
-        }
-    }
-
-    fn count_writes(&mut self, added: &AddedBytes) {
-        for ((traffic, name), rows) in self.traffic.iter_mut().zip(&self.families).zip(added.rows()) {
-            if let Some(traffic) = traffic
-                && traffic.add_writes(rows)
-                && let Some(family) = self.database.cf_handle(name)
-            {
-                traffic.configure(&self.database, family);
-            }
-        }
     }
 
     fn property(&self, family: usize, name: &str) -> Result<u64> {
@@ -370,7 +342,6 @@ impl BatchWriter for Batch<'_> {
 impl Database for RocksDatabase {
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         out.clear();
-        self.count_reads(family, 1);
         let value = self
             .database
             .get_pinned_cf(self.family(family)?, key)
@@ -382,7 +353,6 @@ impl Database for RocksDatabase {
     }
 
     fn get_many(&self, family: usize, keys: &[&[u8]], found: &mut dyn FnMut(usize, Option<&[u8]>)) {
-        self.count_reads(family, keys.len());
         let Ok(family) = self.family(family) else { return };
         for (index, value) in self
             .database
@@ -500,7 +470,6 @@ impl Database for RocksDatabase {
         if let Some(account) = &self.account {
             account.add(&added);
         }
-        self.count_writes(&added);
         self.checksum.refresh(&self.path);
         Ok(())
     }
@@ -557,9 +526,6 @@ impl Database for RocksDatabase {
         let recreated = database
             .drop_cf(&name)
             .and_then(|()| database.create_cf(&name, options));
-        if let Some(Some(traffic)) = self.traffic.get_mut(family) {
-            *traffic = Traffic::default();
-        }
         self.allow_flushes();
         recreated.map_err(|error| self.error(&error))?;
         self.checksum.save(&self.path)

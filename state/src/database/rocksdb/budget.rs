@@ -2,13 +2,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options,
+    UniversalCompactOptions,
+};
 
-use super::compaction::{has_long_lived_rows, use_universal_compaction};
 use super::write_memory::{MemtableAccount, WriteMemory};
 use super::{backlog, heads, open_files};
 use crate::format::{is_append_only, suffix_bytes};
-use crate::{StoreSpec, row_cache_bytes};
+use crate::{StoreKind, StoreSpec, row_cache_bytes};
 
 const MIB: usize = 1 << 20;
 const MEMTABLE_BYTES: usize = 16 * MIB;
@@ -161,4 +163,26 @@ fn options_from(text: &str) -> Options {
     let options = Options::default().get_options_from_string(text);
     debug_assert!(options.is_ok(), "RocksDB rejects {text}");
     options.unwrap_or_default()
+}
+
+/// Returns whether the rows of a store are long-lived, which suits universal compaction. The other stores are queues.
+/// Their reads must skip tombstones, and leveled compaction removes tombstones sooner.
+fn has_long_lived_rows(kind: &StoreKind) -> bool {
+    matches!(
+        kind,
+        StoreKind::KeyValue { .. } | StoreKind::Window { .. } | StoreKind::Session { .. } | StoreKind::Versioned { .. }
+    )
+}
+
+/// Merges files of similar size, and merges all files once the newer files are twice as large as the oldest. All stores
+/// share the write buffers, so flushed files are small. Leveled compaction would rewrite a whole level for a few of
+/// them.
+fn use_universal_compaction(options: &mut Options) {
+    let mut universal = UniversalCompactOptions::default();
+    universal.set_size_ratio(50);
+    universal.set_min_merge_width(6);
+    universal.set_max_size_amplification_percent(200);
+    options.set_compaction_style(DBCompactionStyle::Universal);
+    options.set_universal_compaction_options(&universal);
+    options.set_level_zero_file_num_compaction_trigger(10);
 }

@@ -102,7 +102,6 @@ impl Fixture {
                 .map(|name| ColumnFamilyDescriptor::new(name, options()));
             let opened = DB::open_cf_descriptors(&self.budget.database_options(), self.dir.path(), names);
             database = RocksDatabase {
-                traffic: Vec::new(),
                 database: Arc::new(opened.unwrap()),
                 path: self.dir.path().to_owned(),
                 family_options: families.iter().map(|_| options()).collect(),

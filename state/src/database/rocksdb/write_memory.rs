@@ -49,20 +49,15 @@ impl Family {
     }
 }
 
-/// The bytes and the rows that a batch adds to each family.
+/// The bytes that a batch adds to each family.
 #[derive(Default)]
-pub(super) struct AddedBytes(Vec<(usize, usize)>);
+pub(super) struct AddedBytes(Vec<usize>);
 
 impl AddedBytes {
     pub(super) fn add_row(&mut self, family: usize, bytes: usize) {
-        if let Some((added, rows)) = self.0.get_mut(family) {
+        if let Some(added) = self.0.get_mut(family) {
             *added += bytes + ROW_OVERHEAD;
-            *rows += 1;
         }
-    }
-
-    pub(super) fn rows(&self) -> impl Iterator<Item = usize> {
-        self.0.iter().map(|(_, rows)| *rows)
     }
 }
 
@@ -152,16 +147,16 @@ impl MemtableAccount {
     }
 
     pub(super) fn new_counters(&self) -> AddedBytes {
-        AddedBytes(vec![(0, 0); self.families.len()])
+        AddedBytes(vec![0; self.families.len()])
     }
 
     /// Accounts for a written batch.
     pub(super) fn add(&self, added: &AddedBytes) {
         // Update `used` first. A concurrent flush subtracts the family's bytes from `used`, which must not underflow.
-        let all: usize = added.0.iter().map(|(bytes, _)| bytes).sum();
+        let all: usize = added.0.iter().sum();
         let used = self.memory.used.fetch_add(all, Relaxed) + all;
         let now = self.memory.written.fetch_add(all as u64, Relaxed);
-        for (family, (bytes, _)) in self.families.iter().zip(&added.0) {
+        for (family, bytes) in self.families.iter().zip(&added.0) {
             let held = family.bytes.fetch_add(*bytes, Relaxed);
             if held == 0 {
                 family.since.store(now, Relaxed);
