@@ -232,7 +232,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
     }
 
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        let mut pair = match self
+        let pair = match self
             .take_predecoded(raw)
             .map_or_else(|| self.decode_with(cx, raw, headers), Ok)
         {
@@ -258,10 +258,6 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             is_copy: false,
         };
         let result = self.children.forward(cx, record);
-        if self.value.is_json() {
-            // JSON reuses no allocation. Free them while they are in the CPU cache, for the next record of any task.
-            pair.value = None;
-        }
         self.spare_record.set(Some(pair));
         result
     }
