@@ -29,7 +29,7 @@ const MIN_PARTITION_BYTES: usize = 64 << 10;
 const LANE_DELAY: Duration = Duration::from_millis(10);
 /// With at least `MANY_PARTITIONS`, `send_requests` runs at most once per this delay times the partition count. Each
 /// run visits every partition, so a run whenever any partition's buffer is low would take quadratic time.
-const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(20);
+const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(5);
 const MANY_PARTITIONS: u32 = 64;
 
 impl NativeConsumer {
