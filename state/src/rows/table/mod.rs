@@ -13,7 +13,9 @@ mod overlay;
 mod prefetch;
 mod waiting;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::rc::Rc;
 
 use self::by_time::ByTime;
@@ -66,6 +68,9 @@ pub(crate) struct Table {
     dirty: Vec<usize>,
     /// The dirty rows in key order. Built by the first scan after a commit.
     ordered: Option<SortedDirtyRows>,
+    /// The rest of the range of the last page, if the database has no more rows for it. A scan ends with an empty page,
+    /// so a short one would otherwise cost two database iterators.
+    exhausted: Option<[Bound<Key>; 2]>,
     pending: PendingUpdates,
     lingering: Lingering,
     groups: Groups,
@@ -554,13 +559,19 @@ impl HeldRows for Table {
             };
             self.ordered = Some(self.dirty.iter().filter_map(row).collect());
         }
+        let bounds = [range.0.map(Key::from), range.1.map(Key::from)];
+        let is_exhausted = Cell::new(self.exhausted.take().is_some_and(|rest| rest == bounds));
         let this = &*self;
         let empty = SortedDirtyRows::new();
         let ordered = this.ordered.as_ref().unwrap_or(&empty);
         let sources = Sources {
             database: |range: KeyRange<'_>| {
-                let mut rows = database.page(this.family, range, reverse, max_rows)?;
+                let mut rows = match is_exhausted.get() {
+                    true => Vec::new(),
+                    false => database.page(this.family, range, reverse, max_rows)?,
+                };
                 this.lingering.merge_into(&mut rows, range, reverse, max_rows);
+                is_exhausted.set(rows.len() < max_rows);
                 Ok(DatabasePage::of(rows, max_rows))
             },
             newer: |range: KeyRange<'_>| in_direction(ordered, range, reverse),
@@ -571,7 +582,11 @@ impl HeldRows for Table {
             },
             decode: |key: &[u8], row: &[u8]| this.decode(key, row),
         };
-        page(range, reverse, max_rows, &sources)
+        let rows = page(range, reverse, max_rows, &sources)?;
+        if let Some(last) = rows.last().filter(|_| is_exhausted.get() && rows.len() < max_rows) {
+            self.exhausted.insert(bounds)[usize::from(reverse)] = Bound::Excluded(Key::from(&*last.key));
+        }
+        Ok(rows)
     }
 
     fn rows_of_key(
@@ -652,7 +667,7 @@ impl HeldRows for Table {
         self.overlay.dirty_list_cleared();
         self.prefetched.clear();
         self.dirty_bytes = 0;
-        self.ordered = None;
+        (self.ordered, self.exhausted) = (None, None);
         let is_over_budget = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
         if self.by_time.bytes() > self.clean_budget_bytes {
             self.by_time.clear();
@@ -671,7 +686,7 @@ impl HeldRows for Table {
         self.groups.clear();
         self.by_time.clear();
         self.dirty.clear();
-        self.ordered = None;
+        (self.ordered, self.exhausted) = (None, None);
         self.dirty_bytes = 0;
         self.bytes = 0;
     }

@@ -1,8 +1,6 @@
 //! Tests of `Table`, a store's in-memory rows: the results of reads, and their cost in database reads and memory.
 
 use super::*;
-use std::ops::Bound;
-
 use crate::database::Checkpoint;
 use crate::database::counting::CountingDatabase;
 use crate::format::keys::Suffix;
@@ -111,6 +109,29 @@ fn paging_returns_every_row_despite_uncommitted_deletions() {
             found.extend(page.iter().map(|row| row.key.to_vec()));
         }
         assert_eq!(found, expected, "{max_rows} rows a page");
+    }
+}
+
+#[test]
+fn short_scan_reads_the_database_once_and_sees_later_writes() {
+    for (reverse, commits) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut database = CountingDatabase::new();
+        let mut table = Table::new(0, false, 0, 1 << 20);
+        (4..7).for_each(|n| table.put(&key(n), Some(b"v"), -1));
+        commit(&mut table, &mut database);
+        let last = table.page(&database, ALL, reverse, 16).unwrap().pop().unwrap().key;
+        [1, 9].into_iter().for_each(|n| table.put(&key(n), Some(b"v"), -1));
+        if commits {
+            commit(&mut table, &mut database);
+        }
+        let (rest, added) = match reverse {
+            true => ((Bound::Unbounded, Bound::Excluded(&*last)), 1),
+            false => ((Bound::Excluded(&*last), Bound::Unbounded), 9),
+        };
+        let rows = table.page(&database, rest, reverse, 64).unwrap();
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| &*row.key)), [key(added)]);
+        assert_eq!(database.pages.get(), 1 + usize::from(commits));
+        assert_eq!(table.page(&database, ALL, reverse, 16).unwrap().len(), 5);
     }
 }
 
