@@ -1,11 +1,15 @@
-//! Lets a sink reuse the JSON that a store has just produced for the same value.
+//! Lets an operator reuse the JSON of a value that has just come from a store or a repartition topic.
 //!
-//! The store remembers the JSON while it forwards the value. Operators pass values by shared reference, so during that
-//! time the same type and address identify the same value.
+//! The JSON is remembered while the value is forwarded. Operators pass values by shared reference, so during that time
+//! the same type and address identify the same value.
+//!
+//! The JSON of an input topic is never reused. It can have fields that the type omits or masks, and lack its defaults.
 use std::{
     any::TypeId,
     cell::{Cell, Ref, RefCell},
 };
+
+use crate::serde::{Serde, SerdeError, write};
 
 type Identity = (usize, TypeId);
 
@@ -53,9 +57,24 @@ impl EncodedJson {
         Some(EncodedJsonGuard(self))
     }
 
+    /// Returns the remembered JSON, if `serde` would write it for `value`.
     #[inline]
-    pub(crate) fn json_of<T: 'static>(&self, value: &T) -> Option<Ref<'_, Vec<u8>>> {
-        self.identity.get().filter(|known| *known == identity(value))?;
-        Some(self.bytes.borrow())
+    pub(crate) fn json_of<T: 'static>(&self, serde: &dyn Serde<T>, value: &T) -> Option<Ref<'_, Vec<u8>>> {
+        let is_known = self.identity.get() == Some(identity(value)) && serde.is_json() && !serde.is_null(value);
+        is_known.then(|| self.bytes.borrow())
+    }
+
+    /// Replaces `out` with the bytes of `value`, which is serialized only if they are not remembered.
+    pub(crate) fn write<T: 'static>(
+        &self,
+        serde: &dyn Serde<T>,
+        value: &T,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SerdeError> {
+        match self.json_of(serde, value) {
+            Some(json) => out.clone_from(&json),
+            None => _ = write(serde, value, out)?,
+        }
+        Ok(())
     }
 }

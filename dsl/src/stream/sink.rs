@@ -194,10 +194,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
         };
         let context = SerdeContext::value(topic, &headers);
         let serde = &self.options.value;
-        let encoded = cx
-            .encoded
-            .json_of(record.value)
-            .filter(|_| serde.is_json() && !serde.is_null(record.value));
+        let encoded = cx.encoded.json_of(&**serde, record.value);
         let value = match &encoded {
             Some(bytes) => Some(bytes.as_slice()),
             None => match self.write(cx, serde, record.value, &context, &mut value_buffer) {

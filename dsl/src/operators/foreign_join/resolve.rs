@@ -9,7 +9,7 @@ use crate::{
 };
 
 use super::{
-    hash::hash128,
+    hash::{Hash, hash128},
     latest::LatestSubscriptions,
     recheck::{SubscriptionSink, take_rechecked_key},
     subscribe::Extractor,
@@ -67,6 +67,28 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         }
     }
 
+    /// Returns the primary row and its hash. Stored JSON that has the response's hash is not serialized again.
+    fn read_row(
+        &self,
+        cx: &TaskContext,
+        record: &Record<'_, K, SubscriptionResponse>,
+    ) -> Result<Option<(V, Hash)>, Box<ProcessError>> {
+        let bytes = &mut *self.buffer.borrow_mut();
+        if self.value.is_json()
+            && let Some(found) = self.primary.get_json(record.key, record.key_bytes, bytes)
+            && found?.is_some()
+            && let Some(hash) = record.value.hash.filter(|hash| *hash == hash128(bytes))
+            && let Ok(row) = self.value.deserialize(bytes)
+        {
+            return Ok(Some((row, hash)));
+        }
+        let Some((row, _)) = self.primary.get(cx, record.key, record.key_bytes)? else {
+            return Ok(None);
+        };
+        write(&*self.value, &row, bytes).map_err(|e| faults::write("value", &self.node, e))?;
+        Ok(Some((row, hash128(bytes))))
+    }
+
     /// Returns `Some(result)`, where a result of `None` is a tombstone. Returns `None` if the response is outdated.
     fn resolve(
         &self,
@@ -77,15 +99,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         if response_key.is_some() {
             record.headers.remove(FOREIGN_KEY_HEADER);
         }
-        let row = self.primary.get(cx, record.key, record.key_bytes)?.map(|(row, _)| row);
-        let hash = match &row {
-            None => None,
-            Some(row) => {
-                let mut buffer = self.buffer.borrow_mut();
-                write(&*self.value, row, &mut buffer).map_err(|e| faults::write("value", &self.node, e))?;
-                Some(hash128(&buffer))
-            }
-        };
+        let (row, hash) = self.read_row(cx, record)?.unzip();
         let SubscriptionResponse {
             hash: subscribed_hash,
             foreign,

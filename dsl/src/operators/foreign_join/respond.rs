@@ -243,6 +243,7 @@ pub(super) struct ForeignUpdateScratch {
 impl<KO: 'static, VO: 'static> RespondToForeignUpdate<KO, VO> {
     fn prepare(
         &self,
+        cx: &TaskContext,
         change: &Change<'_, KO, VO>,
         scratch: &mut ForeignUpdateScratch,
     ) -> Result<(), Box<ProcessError>> {
@@ -251,8 +252,8 @@ impl<KO: 'static, VO: 'static> RespondToForeignUpdate<KO, VO> {
         put_prefix(&scratch.key, &mut scratch.prefix).map_err(write_error)?;
         scratch.response.foreign.clear();
         if let Some(value) = change.new {
-            write(&*self.value, value, &mut scratch.response.foreign)
-                .map_err(|e| faults::write("value", &self.node, e))?;
+            let written = cx.encoded.write(&*self.value, value, &mut scratch.response.foreign);
+            written.map_err(|e| faults::write("value", &self.node, e))?;
         }
         Ok(())
     }
@@ -306,7 +307,7 @@ impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for RespondToForeignUpdate<
             return Ok(());
         }
         let mut scratch = self.scratch.take();
-        let result = match self.prepare(&change, &mut scratch) {
+        let result = match self.prepare(cx, &change, &mut scratch) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
             Ok(()) => self.respond(cx, &change, &mut scratch),
         };

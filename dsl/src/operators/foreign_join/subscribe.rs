@@ -6,7 +6,7 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
-    serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write, write_key},
+    serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write_key},
     table::{
         emitted::{Emitted, old_and_new},
         faults,
@@ -73,7 +73,7 @@ type Reference<KO> = Option<Option<KO>>;
 /// The foreign key and instruction of up to two subscriptions: first for the row's old foreign key, then for the new.
 type Plan<KO> = [Option<(Option<KO>, Instruction)>; 2];
 
-impl<K, V, KO> Subscribe<K, V, KO> {
+impl<K, V: 'static, KO> Subscribe<K, V, KO> {
     fn extract(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Reference<KO>, Box<ProcessError>> {
         let Some(value) = value else { return Ok(None) };
         let extracted = cx.try_call(&self.node, || (self.extractor)(key, value))?;
@@ -122,7 +122,8 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         let hash = match change.new {
             None => None,
             Some(value) => {
-                write(&*self.value, value, &mut scratch.value).map_err(|e| faults::write("value", &self.node, e))?;
+                let written = cx.encoded.write(&*self.value, value, &mut scratch.value);
+                written.map_err(|e| faults::write("value", &self.node, e))?;
                 Some(hash128(&scratch.value))
             }
         };
