@@ -177,6 +177,41 @@ async fn a_later_journal_is_incomplete_only_after_a_warm_start() {
 }
 
 #[tokio::test]
+async fn a_later_journal_lacks_a_history_that_is_no_longer_declared() {
+    for still_declared in [vec!["labels"], vec![]] {
+        let (site, oldest, cut_over) = (Site::new(1), ago(32 * DAY), ago(HOUR));
+        let up = async |mut app: KafkaStreamsBuilder, with_history: Vec<&'static str>| {
+            let [payments, labels] = ["payments", "labels"].map(|topic| match with_history.contains(&topic) {
+                true => Consumed::<String, i64>::topic(topic).history_before(cut_over),
+                false => Consumed::<String, i64>::topic(topic),
+            });
+            for topic in with_history {
+                app = app.history(topic, file(&[(7, oldest), (900, cut_over - DAY), (0, cut_over)]));
+            }
+            let marking = exact(|builder| {
+                let _ = builder.stream(labels).group_by_key().count_with("chargebacks");
+                let mut features = Rolling::<i64>::named("card");
+                let [sum] = features.sum("cents", [days(30)], |cents| *cents);
+                let cards = builder.requests::<String, i64>(payments, "verdicts").group_by_key();
+                cards
+                    .rolling(features, move |_, r| if r.is_complete(sum) { r[sum] } else { -r[sum] })
+                    .reply();
+            });
+            site.up(app, marking).await
+        };
+        // The topic reaches back as far as the history, but has only a part of it.
+        site.write("payments", [("a", 7, oldest)]);
+        let first = up(site.plain("v1"), vec!["payments", "labels"]).await;
+        assert_eq!(site.pay("a", "1", 5).await, 905);
+        drain(first).await;
+        let _live = up(site.first(), still_declared).await;
+        let _next = up(site.second(), vec![]).await;
+        site.try_promote(Promotion::of("v2").accept_incomplete()).await.unwrap();
+        assert_eq!(site.pay("a", "2", 1).await, -6);
+    }
+}
+
+#[tokio::test]
 async fn a_backdated_record_keeps_its_live_place_in_followers_and_a_replay() {
     // Each digit of a result is one record, in the order of processing.
     let digits = || {
