@@ -4,7 +4,7 @@
 //! A new version appends its manifest with the next *generation* number. If two versions append the same generation,
 //! the first record wins, and the other version is compared with it. Keys are unique, so compaction removes neither.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use sha2::{Digest, Sha256};
 
@@ -46,6 +46,8 @@ impl StoredManifest {
 pub(in crate::runtime) struct ManifestReader {
     scan: Option<Scan>,
     current: Option<Manifest>,
+    /// The last cut-over of each source that has a history in any generation.
+    pub(in crate::runtime) cut_overs: BTreeMap<String, i64>,
 }
 
 impl ManifestReader {
@@ -86,10 +88,11 @@ impl ManifestReader {
                 none.insert(Scan::new(cluster, id, ranges.collect())?)
             }
         };
-        let (current, mut unreadable) = (&mut self.current, None);
+        let (current, cut_overs, mut unreadable) = (&mut self.current, &mut self.cut_overs, None);
         scan.poll(|_, record| {
             match Manifest::decode(record.value.unwrap_or_default()) {
                 Ok(next) if current.as_ref().is_none_or(|last| next.generation > last.generation) => {
+                    cut_overs.extend(next.history.clone());
                     *current = Some(next);
                 }
                 Ok(_) => {}

@@ -199,9 +199,18 @@ impl<'a> Session<'a> {
     }
 
     pub(super) async fn manifest(&mut self, application_id: &str) -> AttemptResult<StoredManifest> {
+        Ok(self.manifest_and_cut_overs(application_id).await?.0)
+    }
+
+    /// Also returns the cut-over of each source that has ever had a history under this ID.
+    pub(super) async fn manifest_and_cut_overs(
+        &mut self,
+        application_id: &str,
+    ) -> AttemptResult<(StoredManifest, BTreeMap<String, i64>)> {
         let mut reader = ManifestReader::default();
         let poll = || reader.read(self.cluster, self.admin, application_id);
-        poll_to_completion(self.timer, READ_TIMEOUT.min(self.config.startup_timeout), poll).await
+        let stored = poll_to_completion(self.timer, READ_TIMEOUT.min(self.config.startup_timeout), poll).await?;
+        Ok((stored, reader.cut_overs))
     }
 
     /// Passes the records of these ranges to `f`, each with the index of its range.

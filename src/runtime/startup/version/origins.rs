@@ -95,11 +95,12 @@ pub(super) async fn inherit(
         })
         .into());
     };
-    let manifest = session.manifest(leader).await?.get().cloned().unwrap_or_default();
+    let (stored, cut_overs) = session.manifest_and_cut_overs(leader).await?;
+    let manifest = stored.get().cloned().unwrap_or_default();
     let mut starts = BTreeMap::new();
     for topic in version.program.sources.intersection(&live.program.sources) {
         let journal = head(session, &journal_topic(leader, topic)).await?;
-        let origin = inherited_origin(session, topology, (live, &manifest), topic, &journal).await?;
+        let origin = inherited_origin(session, topology, (live, &manifest, &cut_overs), topic, &journal).await?;
         version.origins.insert(topic.clone(), origin);
         starts.insert(topic.clone(), journal.starts);
     }
@@ -114,7 +115,7 @@ pub(super) async fn inherit(
 async fn inherited_origin(
     session: &mut Session<'_>,
     topology: &Topology,
-    (live, manifest): (&Version, &Manifest),
+    (live, manifest, cut_overs): (&Version, &Manifest, &BTreeMap<String, i64>),
     topic: &str,
     journal: &Head,
 ) -> AttemptResult<Origin> {
@@ -131,15 +132,15 @@ async fn inherited_origin(
     }
     // What the live version processed before its journal began comes from the source, which has no history.
     let known = manifest.whole_since.get(topic).copied();
-    // Once `history_before` is removed, only the offsets tell of a warm start, and not which sources had one.
-    let had_history = match manifest.history.is_empty() {
-        true => before.had_warm_start && known.is_none_or(|known| known < before.whole_since),
-        false => manifest.history.contains_key(topic),
+    let history_end = if cut_overs.is_empty() {
+        // After a move from another application ID, only the offsets tell of a warm start, and not which sources had one.
+        let had_history = before.had_warm_start && known.is_none_or(|known| known < before.whole_since);
+        had_history.then_some(before.whole_since)
+    } else {
+        cut_overs.get(topic).copied()
     };
     let deleted = source.deleted_before.map(|time| time.min(before.began_ms));
-    let gap = deleted
-        .max(had_history.then_some(before.whole_since))
-        .filter(|_| before.has_gap);
+    let gap = deleted.max(history_end).filter(|_| before.has_gap);
     let compacted = session.timer.now().wall_ms - live.program.retention_ms;
     let compacted = (compacted > before.began_ms && live.program.source_tables.contains(topic)).then_some(compacted);
     let lost = before.lost_before.max(journal.deleted_before).max(gap).max(compacted);
