@@ -187,6 +187,12 @@ async fn invalid_requests_get_a_clear_error() {
         ("/tables/counts/%FF", 400, r#"{"error":"#),
         ("/tables/counts/7?as_of=1", 404, "keeps no history"),
         ("/tables/counts?limit=many", 400, r#"{"error":"#),
+        ("/tables/counts?keys=7,8", 400, "?key=A&key=B"),
+        ("/tables/counts?keys=7&many=true", 400, "?key=A&key=B"),
+        ("/tables/counts?key%5B%5D=7", 400, "?key=A&key=B"),
+        ("/tables/counts/7?keys=8", 400, "?key=A&key=B"),
+        ("/tables/counts/7?key=8", 400, "?key=A&key=B"),
+        ("/tables/counts/7?key=7&_=1", 200, r#""value":"#),
         ("/nothing", 404, ""),
     ] {
         let (actual_status, body) = get(port, path, "").await;
