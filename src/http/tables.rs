@@ -1,5 +1,6 @@
 //! Interactive queries as JSON: `/tables`, `/tables/NAME` and `/tables/NAME/KEY`.
 use std::{
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -81,20 +82,35 @@ pub(super) async fn scan_or_lookup(
 ) -> Result<Response, ErrorResponse> {
     let mut keys = Vec::from_iter(
         parameters
-            .into_iter()
-            .filter_map(|(name, value)| (name == "key").then_some(value)),
+            .iter()
+            .filter(|(name, _)| name == "key")
+            .map(|(_, value)| value.clone()),
     );
+    check_no_other_keys(&parameters, &keys)?;
     if many || keys.len() > 1 {
         return lookup_keys(Lookup::new(&shared, store, &times, &scope)?, &keys).await;
     }
     match keys.pop() {
-        Some(key) => lookup_key(State(shared), Path((store, key)), times, scope).await,
+        Some(key) => lookup_key(State(shared), Path((store, key)), Query(parameters), times, scope).await,
         None if times.as_of.or(times.from).or(times.to).is_some() => Err(ErrorResponse(
             StatusCode::BAD_REQUEST,
             "`as_of`, `from` and `to` need a key".into(),
         )),
         None => scan_rows(shared, store, limit, scope.0).await,
     }
+}
+
+/// Rejects a parameter such as `keys` or `key[]` that asks for more than `keys`, because the response would have the wrong
+/// rows. Other unknown parameters are allowed, because clients and proxies add their own.
+fn check_no_other_keys(parameters: &[(String, String)], keys: &[String]) -> Result<(), ErrorResponse> {
+    let keys = BTreeSet::from_iter(keys);
+    for (name, value) in parameters {
+        if matches!(name.split('[').next(), Some("key" | "keys")) && !keys.contains(&value) {
+            let what = format!("this path does not read the parameter `{name}`: use /tables/NAME?key=A&key=B");
+            return Err(ErrorResponse(StatusCode::BAD_REQUEST, what));
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn missing_key() -> ErrorResponse {
@@ -156,9 +172,11 @@ pub(super) struct Times {
 pub(super) async fn lookup_key(
     State(shared): State<Shared>,
     Path((store, key)): Path<(String, String)>,
+    Query(parameters): Query<Vec<(String, String)>>,
     Query(times): Query<Times>,
     Query(scope): Query<Scope>,
 ) -> Result<Response, ErrorResponse> {
+    check_no_other_keys(&parameters, std::slice::from_ref(&key))?;
     let lookup = Lookup::new(&shared, store, &times, &scope)?;
     let (key, deadline) = (lookup.key(&key)?, Instant::now() + LOOKUP_TIMEOUT);
     let partition_bytes = lookup.text.partition_bytes(&key.bytes);
