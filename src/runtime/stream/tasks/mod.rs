@@ -54,6 +54,8 @@ pub(super) struct TaskManager {
     link: Rc<MemberLink>,
     /// The standby and warm-up tasks, which the state updater maintains.
     standby_tasks: TaskLists,
+    /// The number of active tasks that share the caches, as of the last assignment or revocation.
+    stateful_tasks: usize,
     offset_fetch: opening::OffsetFetch,
     starts: starts::StartOffsets,
     expiry: expiry::OffsetExpiry,
@@ -85,6 +87,7 @@ impl TaskManager {
             offsets: OffsetClient::new(group),
             link,
             standby_tasks: TaskLists::default(),
+            stateful_tasks: 0,
             offset_fetch: None,
             starts: starts::StartOffsets::default(),
             expiry: expiry::OffsetExpiry::new(&cx, now),
@@ -200,6 +203,10 @@ impl TaskManager {
             .unwrap_or(self.cx.config.stream_threads)
     }
 
+    fn count_tasks<'a>(&self, ids: impl Iterator<Item = &'a TaskId>, matches: impl Fn(&Subtopology) -> bool) -> usize {
+        ids.filter(|id| self.subtopology(**id).is_some_and(&matches)).count()
+    }
+
     /// Reports to the state engine how many databases will share its budgets, before it opens them. Assumes that tasks
     /// are spread evenly over threads.
     fn report_task_count(&self) {
@@ -209,13 +216,8 @@ impl TaskManager {
                 .chain(&self.standby_tasks.standby)
                 .chain(&self.standby_tasks.warmup)
         };
-        let on_disk = |id: &&TaskId| {
-            let stores = self.subtopology(**id).map_or(&[][..], |part| &part.stores);
-            stores.iter().any(|store| store.spec.is_on_disk())
-        };
-        self.cx
-            .engine
-            .expect_databases(self.threads() * all().filter(on_disk).count());
+        let databases = self.count_tasks(all(), |part| part.stores.iter().any(|store| store.spec.is_on_disk()));
+        self.cx.engine.expect_databases(self.threads() * databases);
         let tasks = self.threads() * all().count();
         if let Some(needed) = self.cx.config.memory_needed_for(tasks) {
             let needed_mib = needed.div_ceil(1 << 20);
@@ -228,11 +230,7 @@ impl TaskManager {
 
     /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
     fn memory_per_task(&self) -> (usize, usize) {
-        // Any task can cache the rows of a global store.
-        let has_globals = !self.cx.topology.global_stores().is_empty();
-        let has_rows = |id: &&TaskId| has_globals || self.subtopology(**id).is_some_and(|part| !part.stores.is_empty());
-        let (config, stateful_tasks) = (&self.cx.config, self.slots.keys().filter(has_rows).count());
-        let task_count = self.threads() * stateful_tasks.max(1);
+        let (config, task_count) = (&self.cx.config, self.threads() * self.stateful_tasks.max(1));
         (
             config.record_cache_limit() / task_count,
             row_cache_bytes(config.state_memory_limit()) / task_count,
@@ -240,7 +238,10 @@ impl TaskManager {
     }
 
     /// Redistributes the memory budgets after the number of tasks has changed.
-    fn redistribute_memory(&self) {
+    fn redistribute_memory(&mut self) {
+        // Any task can cache the rows of a global store.
+        let has_globals = !self.cx.topology.global_stores().is_empty();
+        self.stateful_tasks = self.count_tasks(self.slots.keys(), |part| has_globals || !part.stores.is_empty());
         let (cache_bytes, row_bytes) = self.memory_per_task();
         for task in self.slots.values().filter_map(Slot::running) {
             task.graph().state().share_memory(cache_bytes, row_bytes);
