@@ -18,7 +18,10 @@ pub(in crate::runtime) fn backfill_error(obstacle: ProcessError) -> Error {
 /// A move begins by processing pending input, but a back-fill must come before any input.
 pub(in crate::runtime) fn move_with_backfill_error() -> Error {
     let message = "rows must move between partitions, and the deployment also adds an operator to a table";
-    Error::new(ErrorKind::TopologyChanged, message).advised("deploy the new key encoding alone first")
+    Error::new(ErrorKind::TopologyChanged, message).advised(
+        "deploy the new key encoding alone first, unless the topology is exact or ordered and so cannot move rows; in that \
+         case return to the previous key encoding, or rebuild the state; see docs/keys.md",
+    )
 }
 
 /// From `MovePhase::Aligned` on, the tasks of a move rely on having emitted the same windows. A version that takes over
