@@ -182,10 +182,11 @@ impl OffsetMetadata {
             let text = STANDARD_NO_PAD.encode(checkpoint.to_bytes());
             (format!("{}{text}", names::CHECKPOINT_PREFIX), checkpoint.read_offset)
         });
-        fixed
-            .chain(clocks.map(|(&(part, hash), value)| (names::hashed(part as u8, hash), *value)))
-            .chain(checkpoint)
-            .chain(operators.named.iter().cloned())
-            .collect()
+        let mut entries = Vec::with_capacity(TARGET_LENGTH / ENTRY_BYTES);
+        entries.extend(fixed);
+        entries.extend(clocks.map(|(&(part, hash), value)| (names::hashed(part as u8, hash), *value)));
+        entries.extend(checkpoint);
+        entries.extend_from_slice(&operators.named);
+        entries
     }
 }

@@ -57,7 +57,15 @@ pub(super) enum ClockPart {
 
 /// Returns a name such as `#r0000002a`, for a `ClockPart` or for a number that tracks a migration (`engine/marks.rs`).
 pub(super) fn hashed(letter: u8, hash: u32) -> String {
-    format!("{SHORT_PREFIX}{}{hash:08x}", char::from(letter))
+    // `format!` is slow for names that every task writes at every commit.
+    let mut name = String::with_capacity("#r0000002a".len());
+    name.extend([SHORT_PREFIX, char::from(letter)]);
+    name.extend(
+        (0..8_u32)
+            .rev()
+            .filter_map(|digit| char::from_digit((hash >> (4 * digit)) & 0xf, 16)),
+    );
+    name
 }
 
 pub(super) fn letter_and_hash(name: &str) -> Option<(u8, u32)> {
@@ -80,7 +88,10 @@ pub(super) fn is_estimable(name: &str) -> bool {
 
 /// Returns the entry name for a word: eight bytes of the [packed](super::packed) fields.
 pub(super) fn word(index: usize) -> String {
-    format!("{SHORT_PREFIX}{index}")
+    match u8::try_from(index) {
+        Ok(digit @ 0..=9) => String::from_iter([SHORT_PREFIX, char::from(b'0' + digit)]),
+        _ => format!("{SHORT_PREFIX}{index}"),
+    }
 }
 
 /// Returns the length of [`word`] without building it.
@@ -98,5 +109,20 @@ pub(super) fn shortened(name: &str) -> String {
     match name.starts_with(RESERVED_PREFIX) || name.starts_with(SHORT_PREFIX) {
         true => name.to_owned(),
         false => format!("{SHORT_PREFIX}{:016x}", hash64(name)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{hashed, word};
+
+    #[test]
+    fn hashes_are_padded_hexadecimal_and_word_indices_are_decimal() {
+        for hash in [0, 0x2a, 0x0123_4567, 0x89ab_cdef, u32::MAX] {
+            assert_eq!(hashed(b'r', hash), format!("#r{hash:08x}"));
+        }
+        for index in 0..300 {
+            assert_eq!(word(index), format!("#{index}"));
+        }
     }
 }

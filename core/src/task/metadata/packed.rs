@@ -8,7 +8,7 @@
 //! later offsets. Mixed values fail the checksum. The checksum also covers the partition time, so recommitted values
 //! fail it once that time has changed. In both cases the values are ignored.
 
-use super::{OffsetMetadata, take};
+use super::{OffsetMetadata, codec::TARGET_LENGTH, take};
 use crate::dsl::fnv::hash32;
 use crate::task::{Lineage, LogId, LogPosition};
 
@@ -28,7 +28,8 @@ pub(super) const MIN_LOGS: usize = 3;
 
 /// Returns the packed words. The lineage is shortened if there would be more than `room` words.
 pub(super) fn write(metadata: &OffsetMetadata, room: usize) -> Vec<i64> {
-    let mut bytes = vec![0; CHECKSUM_BYTES + 1];
+    let mut bytes = Vec::with_capacity(TARGET_LENGTH);
+    bytes.extend([0_u8; CHECKSUM_BYTES + 1]);
     let mut flags = 0;
     if !metadata.changelogs.is_empty() {
         flags |= CHANGELOGS;
