@@ -2,7 +2,11 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{Origin, SourceLog, TableMarker, metadata::OffsetMetadata, order::InputOrder};
+use super::{
+    Origin, SourceLog, TableMarker,
+    metadata::{OffsetMetadata, StoredMetadata},
+    order::InputOrder,
+};
 use crate::{
     cluster::{RecordBatch, TopicPartition},
     dsl::engine::{OffsetReset, RawRecord, SourceIndex, TaskGraph, Upcoming},
@@ -77,7 +81,7 @@ pub(super) struct Input {
     pub(super) position: Option<i64>,
     /// The last position before it was found to be out of range.
     last_valid_position: Option<i64>,
-    pub(super) committed: Option<(i64, String)>,
+    pub(super) committed: Option<(i64, StoredMetadata)>,
     /// Offset metadata entries that belong to no operator of this version.
     pub(super) unknown_entries: Vec<(String, i64)>,
     pub(super) table: Option<TableMarker>,
@@ -95,7 +99,7 @@ pub(super) struct Input {
     /// Whether to commit the offset even if it has not moved.
     pub(super) recommit: bool,
     /// The offset and metadata of the commit in flight. They become `committed` on success.
-    pub(super) attempted: Option<(i64, String)>,
+    pub(super) attempted: Option<(i64, StoredMetadata)>,
     /// The end offset, if the consumer has reached it and no record has arrived since.
     pub(super) end: Option<i64>,
     /// The first offset that must not be processed until a move of state between partitions has finished.
@@ -128,7 +132,7 @@ impl Input {
             partition_time: metadata.partition_time.unwrap_or(-1),
             position: committed.as_ref().map(|(offset, _)| *offset),
             last_valid_position: None,
-            committed,
+            committed: committed.map(|(offset, text)| (offset, StoredMetadata::Fetched(text))),
             unknown_entries: Vec::new(),
             table: None,
             log: SourceLog::default(),
@@ -150,7 +154,14 @@ impl Input {
 
     /// Decodes the metadata of the committed offset.
     pub(super) fn metadata(&self) -> OffsetMetadata {
-        OffsetMetadata::decode(self.committed.as_ref().map_or("", |(_, text)| text))
+        let text = self.committed.as_ref().map(|(_, stored)| stored.text());
+        OffsetMetadata::decode(text.as_deref().unwrap_or(""))
+    }
+
+    /// Returns whether the current offset is already committed with this metadata.
+    pub(super) fn has_committed(&self, metadata: &OffsetMetadata) -> bool {
+        let committed = self.committed.as_ref();
+        committed.is_some_and(|(offset, stored)| Some(*offset) == self.processed_to() && stored.matches(metadata))
     }
 
     pub(super) fn committed_offset(&self) -> Option<i64> {

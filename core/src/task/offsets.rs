@@ -4,7 +4,7 @@
 use super::{
     Lineage, LogPosition, MovePhase, Task,
     input::Input,
-    metadata::{OffsetMetadata, OperatorValues, UnfinishedWork},
+    metadata::{OffsetMetadata, OperatorValues, StoredMetadata, UnfinishedWork},
 };
 use crate::cluster::OffsetToCommit;
 
@@ -36,25 +36,25 @@ impl Task {
         let mut inputs_to_commit = Vec::new();
         for (n, input) in inputs_with_position {
             let metadata = self.metadata_of(n, work, carriers);
-            let new_commit = input.processed_to().map(|offset| (offset, metadata.encode()));
-            if input.needs_commit() || (input.committed != new_commit && may_change(input)) {
-                inputs_to_commit.push((n, metadata, new_commit));
+            if input.needs_commit() || (may_change(input) && !input.has_committed(&metadata)) {
+                inputs_to_commit.push((n, Box::new(metadata)));
             }
         }
         if let Some(n) = carriers.0.filter(|_| signed && dirty && inputs_to_commit.is_empty()) {
-            let metadata = self.metadata_of(n, work, carriers);
-            let new_commit = self.inputs[n].processed_to().map(|offset| (offset, metadata.encode()));
-            inputs_to_commit.push((n, metadata, new_commit));
+            inputs_to_commit.push((n, Box::new(self.metadata_of(n, work, carriers))));
         }
         let mut offsets = Vec::new();
-        for (n, mut metadata, new_commit) in inputs_to_commit {
-            let Some((offset, _)) = new_commit else { continue };
+        for (n, mut metadata) in inputs_to_commit {
+            let Some(offset) = self.inputs[n].processed_to() else {
+                continue;
+            };
             // The lineage contains the positions of the other inputs. If it were part of the comparison above, every
             // offset would be recommitted whenever any input advances.
             metadata.lineage = Some(self.lineage_of(n, offset));
-            self.inputs[n].attempted = new_commit;
-            let metadata = metadata.encode_as(self.compact_offsets);
-            offsets.push(OffsetToCommit::new(self.inputs[n].partition.clone(), offset, metadata));
+            let text = metadata.encode_as(self.compact_offsets);
+            metadata.lineage = None;
+            self.inputs[n].attempted = Some((offset, StoredMetadata::Written(metadata)));
+            offsets.push(OffsetToCommit::new(self.inputs[n].partition.clone(), offset, text));
         }
         offsets
     }

@@ -109,15 +109,18 @@ impl Task {
     /// Applies the event-time settings to a task that was just opened. `is_written` returns whether the application
     /// writes to a topic.
     pub fn start_time(&mut self, idle_delay: Option<Duration>, is_written: impl Fn(&TopicRef) -> bool) {
-        let reported = |input: &Input| Pending::of_offset(&input.committed.as_ref()?.1);
+        let reported = |input: &Input| input.metadata().work.pending;
         let first = self.inputs.first().and_then(reported);
         self.time.reported = first.filter(|_| self.inputs.iter().all(|input| reported(input) == first));
         // `until_caught_up` waits while the committed `is_due` is set. Update that flag even if no record arrives.
         if self.inputs.iter().filter_map(reported).any(|pending| pending.is_due) {
             self.require_commit();
         }
-        let committed = self.inputs.iter().filter_map(|input| input.committed.as_ref());
-        self.time.reported_due = committed.filter_map(|(_, metadata)| next_due_time(metadata)).min();
+        self.time.reported_due = self
+            .inputs
+            .iter()
+            .filter_map(|input| input.metadata().work.next_due)
+            .min();
         let Some(delay) = idle_delay else { return };
         let topics = self.graph().sources();
         let is_external = |n: &usize| {
@@ -145,8 +148,7 @@ impl Task {
             return Err(error.advised("give the last correct stream time, in milliseconds since the epoch"));
         }
         self.time.rewound = Some(to);
-        let has_applied_rewind =
-            |(_, metadata): &(i64, String)| OffsetMetadata::decode(metadata).work.rewound == Some(to);
+        let has_applied_rewind = |input: &Input| input.metadata().work.rewound == Some(to);
         let from = self.graph().clocks().highest_time();
         if from <= wall_ms.saturating_add(CLOCK_SKEW_MS) {
             return Ok(());
@@ -155,7 +157,7 @@ impl Task {
         if self
             .inputs
             .iter()
-            .filter_map(|input| input.committed.as_ref())
+            .filter(|input| input.committed.is_some())
             .all(has_applied_rewind)
         {
             repeats::warn(

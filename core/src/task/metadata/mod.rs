@@ -10,6 +10,7 @@ mod compact;
 mod envelope;
 mod names;
 mod packed;
+mod stored;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -17,6 +18,7 @@ mod vectors;
 
 pub(super) use clocks::Clocks;
 pub use envelope::CommittedMetadata;
+pub(super) use stored::StoredMetadata;
 
 use super::{
     Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
