@@ -36,7 +36,7 @@ impl NativeConsumer {
     /// Queues the requests that are due. Returns whether there are any to send.
     pub(super) fn send_requests(&mut self, now: Instant) -> bool {
         if now < self.plan_at {
-            self.brokers.wake_at(self.plan_at, now);
+            self.brokers.wake_at(self.plan_at);
             return false;
         }
         let partitions = u32::try_from(self.partitions.len()).unwrap_or(u32::MAX);
@@ -97,13 +97,12 @@ impl NativeConsumer {
             }
             assigned.waiting_since.get_or_insert(now);
             if let Some(at) = assigned.not_before.filter(|at| now < *at) {
-                self.brokers.wake_at(at, now);
+                self.brokers.wake_at(at);
                 continue;
             }
             match find_leader(&self.brokers, key, assigned, now) {
                 LeaderLookup::Leader(node, requested) => {
                     needs_refresh |= assigned.check_unreachable(node, now);
-                    self.brokers.wake_at(now + UNREACHABLE_AFTER, now);
                     let needs_list_offsets = matches!(assigned.next, NextFetch::Find(_));
                     let node = assigned.replica(now).filter(|_| !needs_list_offsets).unwrap_or(node);
                     partitions_due.push((node, needs_list_offsets, assigned.served_count, requested));
@@ -122,7 +121,10 @@ impl NativeConsumer {
         if needs_refresh {
             self.brokers.refresh(now);
             // The metadata request is sent by the next poll.
-            self.brokers.wake_at(now + LANE_DELAY, now);
+            self.brokers.wake_at(now + LANE_DELAY);
+        }
+        if !partitions_due.is_empty() {
+            self.brokers.wake_at(now + UNREACHABLE_AFTER);
         }
         partitions_due
     }
@@ -181,7 +183,7 @@ impl NativeConsumer {
             };
             let until = delay.and_then(|delay| Some(*self.lane_last_used.get(&(node, lane))? + delay));
             if let Some(until) = until.filter(|until| now < *until) {
-                self.brokers.wake_at(until, now);
+                self.brokers.wake_at(until);
                 return None;
             }
             if !is_busy {

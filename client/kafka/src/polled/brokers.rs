@@ -174,8 +174,8 @@ impl<T> Brokers<T> {
         }
     }
 
-    pub(crate) fn wake_at(&mut self, at: Instant, now: Instant) {
-        self.timer.set(at, now);
+    pub(crate) fn wake_at(&mut self, at: Instant) {
+        self.timer.set(at);
     }
 
     /// Returns whether the waker has fired since [`Self::poll`] last returned `None`. Queuing a request does not count.
@@ -220,7 +220,7 @@ impl<T> Brokers<T> {
         let links = self.links.iter().filter_map(|(_, _, link)| link.wake_at());
         let times = links.chain(self.control.wake_at(now));
         if let Some(at) = times.filter(|at| *at > now).min() {
-            self.timer.set(at, now);
+            self.timer.set(at);
         }
         None
     }

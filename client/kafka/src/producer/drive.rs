@@ -57,7 +57,7 @@ impl NativeProducer {
         let times = [backoffs, producer_id_retry, self.accumulator.wake_at(now)];
         let at = times.into_iter().flatten().filter(|at| *at > now).min();
         if let Some(at) = at {
-            self.timer.set(at, now);
+            self.timer.set(at);
         }
     }
 
