@@ -61,17 +61,34 @@ impl Client {
 
     /// Consumes the messages that the queue has now.
     pub(crate) async fn take(&self, queue: &str) -> Vec<(String, BasicProperties, String)> {
-        let mut messages = Vec::new();
-        let arguments = BasicGetArguments::new(queue).no_ack(true).finish();
-        while let Some((got, properties, body)) = self.channel.basic_get(arguments.clone()).await.unwrap() {
-            messages.push((
-                got.routing_key().clone(),
-                properties,
-                String::from_utf8_lossy(&body).into(),
-            ));
-        }
-        messages
+        // `basic_get` sends its request without waiting until the channel's task has registered the responder. On another
+        // thread, that task can find no registration, be preempted, and then panic at the response. So both share a thread.
+        let (connection, queue) = (self.connection.clone(), queue.to_owned());
+        let taken = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
+            runtime.block_on(take_on_new_channel(&connection, &queue))
+        });
+        taken.await.unwrap()
     }
+}
+
+async fn take_on_new_channel(connection: &Connection, queue: &str) -> Vec<(String, BasicProperties, String)> {
+    let channel = connection.open_channel(None).await.unwrap();
+    channel.register_callback(DefaultChannelCallback).await.unwrap();
+    let mut messages = Vec::new();
+    let arguments = BasicGetArguments::new(queue).no_ack(true).finish();
+    while let Some((got, properties, body)) = channel.basic_get(arguments.clone()).await.unwrap() {
+        messages.push((
+            got.routing_key().clone(),
+            properties,
+            String::from_utf8_lossy(&body).into(),
+        ));
+    }
+    channel.close().await.unwrap();
+    messages
 }
 
 pub(crate) fn message_with_id(text: String) -> (BasicProperties, String) {
