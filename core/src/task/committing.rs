@@ -20,6 +20,7 @@ pub(super) struct CommitSnapshot {
 impl Task {
     /// Takes the snapshot. Any later work belongs to the next commit.
     fn take_snapshot(&mut self) -> CommitSnapshot {
+        self.sleeps &= !self.dirty;
         let mut has_offsets = false;
         for input in self.inputs.iter_mut().filter(|input| input.attempted.is_some()) {
             (input.recommit, has_offsets) = (false, true);
@@ -89,6 +90,7 @@ impl Task {
         let advanced = self.changelogs.advance(&positions, self.id().partition);
         advanced.map_err(|e| e.task(self.name.clone()))?;
         self.committed_work = snapshot.was_dirty;
+        self.sleeps = false;
         let state = self.graph.state();
         if let Some(sources) = &snapshot.sources {
             let lineage = self.changelogs.lineage_at(&self.logs, sources);

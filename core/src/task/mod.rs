@@ -34,6 +34,7 @@ mod rejections;
 mod retention;
 mod selector;
 mod size_limits;
+mod sleep;
 mod succession;
 mod table_marker;
 mod task_impl;

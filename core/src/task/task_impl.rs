@@ -76,6 +76,8 @@ pub struct Task {
     pub(super) selector: RecordSelector,
     /// Whether the task has done any work since the last commit.
     pub(super) dirty: bool,
+    /// Whether the task needs no turn as long as it is not dirty (`sleep.rs`).
+    pub(super) sleeps: bool,
     pub(super) committed_work: bool,
     /// Whether `log_progress` has sent records after the last commit. The next commit must flush those records.
     pub(super) awaits_flush: bool,
@@ -134,6 +136,7 @@ impl Task {
             changelogs: Changelogs::new(parts.logged, parts.source_changelogs),
             selector: RecordSelector::new(parts.max_task_idle),
             dirty: false,
+            sleeps: false,
             committed_work: false,
             awaits_flush: false,
             commit_snapshot: None,

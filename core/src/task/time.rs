@@ -76,6 +76,10 @@ pub struct TaskTime {
 }
 
 impl TaskTime {
+    pub(super) fn closes_when_idle(&self) -> bool {
+        self.delay_ms.is_some()
+    }
+
     pub(super) fn is_rewound(&self) -> bool {
         self.rewound.is_some()
     }

@@ -51,6 +51,9 @@ pub(super) fn fetch(
             continue;
         }
         let partition = partition.clone();
+        if task.is_asleep() {
+            task.wake(now);
+        }
         if fetched.is_err() {
             task.update_epochs(consumer);
         }

@@ -1,5 +1,5 @@
 //! Runs the tasks of a stream thread. A *round* is one pass over the tasks. In a round, each task has one *turn*, in
-//! which it fetches, processes and punctuates.
+//! which it fetches, processes and punctuates. A task that is asleep only fetches (`core/src/task/sleep.rs`).
 
 mod cache_budget;
 mod fetch;
@@ -44,6 +44,8 @@ pub(super) struct TaskExecutor {
     /// The task at which the last round ran out of time.
     interrupted_task: Option<TaskId>,
     next_round: Duration,
+    /// Whether the current round may skip tasks without work.
+    allows_sleep: bool,
     caches: CacheBudget,
     interleaving: Interleaving,
     markers_sent_at: Duration,
@@ -58,6 +60,7 @@ impl TaskExecutor {
             output,
             interrupted_task: None,
             next_round: Duration::ZERO,
+            allows_sleep: false,
             caches: CacheBudget::new(&cx.config, cx.clock.clone()),
             interleaving,
             markers_sent_at: Duration::ZERO,
@@ -83,8 +86,12 @@ impl TaskExecutor {
 
     fn begin_round(&mut self, manager: &mut TaskManager, now: Now) {
         self.output.wall_ms.set(now.wall_ms);
+        // The end of a bounded run and preparations create work without input.
+        self.allows_sleep = self.cx.stop.finished_stages() == 0 && !manager.has_preparations();
         for task in manager.running_mut() {
-            task.pause.update(task.graph().state().is_behind(), now.elapsed);
+            if !self.allows_sleep || !task.is_asleep() {
+                task.wake(now.elapsed);
+            }
             // After a pause, the previous round's clock would make current records seem to be from the future.
             task.graph().context().set_wall_clock(now.wall_ms);
         }
@@ -115,7 +122,8 @@ impl TaskExecutor {
         let bounds = (round::length(length, tasks), remaining_records);
         self.begin_round(manager, now);
         let (interleaved, now) = self.process_interleaved(manager, now, bounds, &mut work)?;
-        let mut round = Round::new(&*self.cx.clock, &self.cx.stop, now, bounds);
+        let cx = Rc::clone(&self.cx);
+        let mut round = Round::new(&*cx.clock, &cx.stop, now, bounds);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
         let Runnable {
@@ -136,21 +144,13 @@ impl TaskExecutor {
                     continue;
                 }
                 let is_interleaved = readiness == Readiness::Ready && self.interleaving.includes(id);
-                // Give a task with a record cache a long turn. On a backlog, the cache then merges more updates than if
-                // many tasks took short turns.
-                let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
-                for _ in 0..if is_long { BATCHES_PER_TURN } else { 1 } {
-                    if !is_interleaved {
-                        fetch(task, consumer, &self.cx, now.elapsed, &mut work)?;
-                    }
-                    let waits = is_interleaved || self.reply_delay.can_wait(task, now.elapsed, &mut work);
-                    let batch = if waits { 0 } else { round.batch() };
-                    let (records, may_continue) = process(task, batch, &mut self.caches, (&mut round, now), &mut work)?;
-                    processed += records as u64;
-                    if !may_continue {
-                        break;
-                    }
+                if !is_interleaved {
+                    fetch(task, consumer, &self.cx, now.elapsed, &mut work)?;
                 }
+                if task.is_asleep() {
+                    continue;
+                }
+                processed += self.process_batches(task, consumer, is_interleaved, (&mut round, now), &mut work)?;
                 work.made_progress |= time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
                 task.punctuate(now.wall_ms, round.fresh_time_budget())?;
                 self.caches.flush_excess(task, &mut round)?;
@@ -163,6 +163,8 @@ impl TaskExecutor {
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;
+                } else if self.allows_sleep {
+                    task.sleep_if_idle(now.elapsed);
                 }
             }
         }
@@ -172,6 +174,34 @@ impl TaskExecutor {
         serve(consumer)?;
         self.watch_versions(manager, now, &mut work);
         Ok((work, at))
+    }
+
+    /// Processes the records of one turn, after its first fetch. Returns their number.
+    fn process_batches(
+        &mut self,
+        task: &mut Task,
+        consumer: &mut dyn Consumer,
+        is_interleaved: bool,
+        (round, now): (&mut Round<'_>, Now),
+        work: &mut RoundOutcome,
+    ) -> Result<u64> {
+        // Give a task with a record cache a long turn. On a backlog, the cache then merges more updates than if many
+        // tasks took short turns.
+        let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
+        let mut processed = 0;
+        for index in 0..if is_long { BATCHES_PER_TURN } else { 1 } {
+            if index > 0 {
+                fetch(task, consumer, &self.cx, now.elapsed, work)?;
+            }
+            let waits = is_interleaved || self.reply_delay.can_wait(task, now.elapsed, work);
+            let batch = if waits { 0 } else { round.batch() };
+            let (records, may_continue) = process(task, batch, &mut self.caches, (&mut *round, now), work)?;
+            processed += records as u64;
+            if !may_continue {
+                break;
+            }
+        }
+        Ok(processed)
     }
 
     /// Updates the metrics and schedules the next round. `finished_at` is the end time, if every task had its turn.

@@ -15,7 +15,7 @@ use crate::{
 /// interval, and far above the overhead of the thread's loop.
 pub(in crate::runtime::stream) const LONGEST_ROUND: Duration = Duration::from_millis(20);
 
-/// A round visits every task, even an idle one. With many tasks, longer rounds and pauses keep that overhead small.
+/// A round fetches for every task, even an idle one. With many tasks, longer rounds and pauses keep that cost small.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
 const PAUSE_PER_TASK: Duration = Duration::from_micros(15);
 const MANY_TASKS: usize = 64;
