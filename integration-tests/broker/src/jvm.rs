@@ -121,6 +121,10 @@ pub struct JvmCluster {
     dir: Option<TempDir>,
 }
 
+fn no_broker(index: usize, size: usize) -> HarnessError {
+    HarnessError::Unsupported(format!("no broker {index} of {size}"))
+}
+
 impl JvmCluster {
     /// Starts the cluster and waits until every broker accepts connections.
     pub fn start(config: &ServerConfig) -> Result<Self> {
@@ -169,9 +173,7 @@ impl JvmCluster {
 
     fn node(&mut self, index: usize) -> Result<&mut Node> {
         let size = self.nodes.len();
-        self.nodes
-            .get_mut(index)
-            .ok_or_else(|| HarnessError::Unsupported(format!("no broker {index} of {size}")))
+        self.nodes.get_mut(index).ok_or_else(|| no_broker(index, size))
     }
 
     /// Returns the process IDs of the running brokers.
@@ -202,8 +204,9 @@ impl JvmCluster {
     }
 
     /// Returns the `log.dirs` of a broker.
-    pub fn log_dirs(&mut self, index: usize) -> Result<Vec<PathBuf>> {
-        let spec = &self.node(index)?.spec;
+    pub fn log_dirs(&self, index: usize) -> Result<Vec<PathBuf>> {
+        let node = self.nodes.get(index);
+        let spec = &node.ok_or_else(|| no_broker(index, self.nodes.len()))?.spec;
         Ok(log_dirs(&spec.data(), spec.disks))
     }
 

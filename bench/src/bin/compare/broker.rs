@@ -2,7 +2,6 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
-    path::PathBuf,
     sync::Arc,
     thread,
     time::{Duration, Instant, UNIX_EPOCH},
@@ -34,7 +33,6 @@ pub(crate) struct Broker {
     admin: Box<dyn Admin>,
     pub(crate) cluster: KafkaCluster,
     server: Arc<JvmCluster>,
-    log_dirs: Vec<PathBuf>,
     relay: Arc<Relay>,
     /// The partition count of new topics.
     pub(crate) partitions: i32,
@@ -83,12 +81,11 @@ impl Broker {
         if brokers == 1 {
             config = config.second_listener(relayed, relay.port);
         }
-        let mut server = JvmCluster::start(&adjust(config))?;
+        let server = JvmCluster::start(&adjust(config))?;
         let cluster = KafkaCluster::connect(&server.bootstrap(), &[])?;
         Ok(Self {
             admin: cluster.admin("compare")?,
             cluster,
-            log_dirs: server.log_dirs(0)?,
             server: server.into(),
             relay: relay.into(),
             partitions: partitions.into(),
@@ -103,7 +100,6 @@ impl Broker {
         Ok(Self {
             admin: self.cluster.admin("compare")?,
             cluster: self.cluster.clone(),
-            log_dirs: self.log_dirs.clone(),
             server: self.server.clone(),
             relay: self.relay.clone(),
             shared: self.shared.clone(),
@@ -219,7 +215,7 @@ impl Broker {
     /// Sums the log sizes of the job's own topics.
     pub(crate) fn topic_bytes_of(&mut self, job: &Job) -> Result<u64, BoxError> {
         let mut bytes = 0;
-        for directory in &self.log_dirs {
+        for directory in self.server.log_dirs(0)? {
             for partition in fs::read_dir(directory)? {
                 let partition = partition?;
                 if partition.file_name().to_string_lossy().starts_with(&job.id) {

@@ -65,22 +65,39 @@ impl<'a> Harness<'a> {
                 let start = Instant::now();
                 let mut engines = engines.clone();
                 engines.retain(|engine| workload.runs_on(*engine) && !report.is_abandoned(workload, *engine));
-                let pair = <[Engine; 2]>::try_from(&*engines)
-                    .ok()
-                    .filter(|_| options.against.is_some());
-                let mut paired = pair.map(|pair| self.run_pair(workload, pair)).into_iter().flatten();
-                for engine in engines {
-                    let alone = || self.run(options, workload, engine, options.records(workload));
-                    for line in report.add(workload, engine, paired.next().unwrap_or_else(alone)) {
+                self.run_engines(workload, &engines, |engine, run| {
+                    for line in report.add(workload, engine, run) {
                         println!("[{:4} s] run {round}: {line}", began.elapsed().as_secs());
                     }
-                }
+                });
                 *duration = start.elapsed();
             }
             // A drift in the machine's speed must favour no engine.
             engines.reverse();
         }
         report
+    }
+
+    /// Runs a workload once on each engine: two builds at the same time, or else one engine after the other.
+    fn run_engines(
+        &mut self,
+        workload: &Workload,
+        engines: &[Engine],
+        mut on_result: impl FnMut(Engine, Result<Run, BoxError>),
+    ) {
+        let options = self.options;
+        match *engines {
+            [first, second] if options.against.is_some() => {
+                let [first_run, second_run] = self.run_pair(workload, [first, second]);
+                on_result(first, first_run);
+                on_result(second, second_run);
+            }
+            _ => {
+                for &engine in engines {
+                    on_result(engine, self.run(options, workload, engine, options.records(workload)));
+                }
+            }
+        }
     }
 
     fn run_pair(&mut self, workload: &Workload, engines: [Engine; 2]) -> [Result<Run, BoxError>; 2] {

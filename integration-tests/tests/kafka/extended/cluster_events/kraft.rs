@@ -83,7 +83,7 @@ impl Kafka {
     }
 
     /// Returns the path of the first log segment of each partition on the second broker.
-    fn segments(&mut self, topic: &str) -> Vec<PathBuf> {
+    fn segments(&self, topic: &str) -> Vec<PathBuf> {
         let disks = self.brokers.log_dirs(SECOND).unwrap();
         let segment = |partition| {
             let name = format!("{topic}-{partition}/{:020}.log", 0);
