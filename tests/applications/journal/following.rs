@@ -178,7 +178,7 @@ async fn a_later_journal_is_incomplete_only_after_a_warm_start() {
 
 #[tokio::test]
 async fn a_later_journal_lacks_a_history_that_is_no_longer_declared() {
-    for still_declared in [vec!["labels"], vec![]] {
+    for (still_declared, has_manifest) in [(vec!["labels"], true), (vec![], true), (vec![], false)] {
         let (site, oldest, cut_over) = (Site::new(1), ago(32 * DAY), ago(HOUR));
         let up = async |mut app: KafkaStreamsBuilder, with_history: Vec<&'static str>| {
             let [payments, labels] = ["payments", "labels"].map(|topic| match with_history.contains(&topic) {
@@ -204,6 +204,9 @@ async fn a_later_journal_lacks_a_history_that_is_no_longer_declared() {
         let first = up(site.plain("v1"), vec!["payments", "labels"]).await;
         assert_eq!(site.pay("a", "1", 5).await, 905);
         drain(first).await;
+        if !has_manifest {
+            crate::support::delete_topic(&site.cluster, "v1-millstream-manifest");
+        }
         let _live = up(site.first(), still_declared).await;
         let _next = up(site.second(), vec![]).await;
         site.try_promote(Promotion::of("v2").accept_incomplete()).await.unwrap();

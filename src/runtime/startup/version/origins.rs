@@ -5,7 +5,10 @@ use crate::{
     cluster::Isolation,
     dsl::{engine::Topology, topology::manifest::Manifest},
     runtime::{
-        io::retry::{AttemptResult, pending},
+        io::{
+            manifests::StoredManifest,
+            retry::{AttemptResult, pending},
+        },
         startup::session::{Session, count_in},
         versions::service::{Follows, Origin, Service, Version, rejection},
     },
@@ -96,6 +99,10 @@ pub(super) async fn inherit(
         .into());
     };
     let (stored, cut_overs) = session.manifest_and_cut_overs(leader).await?;
+    if matches!(stored, StoredManifest::Forbidden) {
+        let message = format!("the manifest of {leader} cannot be read; grant READ on its topics, see docs/acls.md");
+        return Err(rejection(message).into());
+    }
     let manifest = stored.get().cloned().unwrap_or_default();
     let mut starts = BTreeMap::new();
     for topic in version.program.sources.intersection(&live.program.sources) {
@@ -130,14 +137,12 @@ async fn inherited_origin(
         );
         return Err(rejection(message).into());
     }
-    // What the live version processed before its journal began comes from the source, which has no history.
     let known = manifest.whole_since.get(topic).copied();
-    let history_end = if cut_overs.is_empty() {
-        // After a move from another application ID, only the offsets tell of a warm start, and not which sources had one.
-        let had_history = before.had_warm_start && known.is_none_or(|known| known < before.whole_since);
-        had_history.then_some(before.whole_since)
-    } else {
-        cut_overs.get(topic).copied()
+    // What the live version processed before its journal began comes from the source, which has no history.
+    let history_end = match cut_overs.is_empty() {
+        // After a move from another application ID, only the offsets tell of a warm start, without its sources and time.
+        true => before.had_warm_start.then_some(before.began_ms),
+        false => cut_overs.get(topic).copied(),
     };
     let deleted = source.deleted_before.map(|time| time.min(before.began_ms));
     let gap = deleted.max(history_end).filter(|_| before.has_gap);
