@@ -16,6 +16,7 @@ mod optimization;
 mod own_serdes;
 mod processors;
 mod random;
+mod reused_json;
 mod rolling;
 mod routes;
 mod shorthands;
