@@ -5,7 +5,6 @@
 //! MiB memtable with 80-byte rows holds the last 200,000 updates. Checkpoints (changelog offsets) are written in the
 //! same batch as the rows, so rows and offsets agree after a power failure too.
 mod backlog;
-mod block_cache;
 mod budget;
 mod heads;
 mod manifest;
@@ -28,7 +27,6 @@ use rocksdb::{
     SstFileWriter, WriteBatch,
 };
 
-use self::block_cache::BlockCache;
 pub(crate) use self::budget::Budget;
 use self::write_memory::{AddedBytes, MemtableAccount};
 use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow, SortedRows, is_valid_range, write_rows};
@@ -53,7 +51,6 @@ pub(crate) struct RocksDatabase {
     families: Vec<String>,
     checkpoints: Vec<Checkpoint>,
     family_options: Vec<Options>,
-    cache: Arc<BlockCache>,
     /// Tracks the memory of this database's memtables. `None` in a read-only handle.
     account: Option<Arc<MemtableAccount>>,
     checksum: manifest::Checksum,
@@ -94,7 +91,6 @@ impl RocksDatabase {
             checkpoints: vec![Checkpoint::default(); families.len()],
             families,
             family_options,
-            cache: Arc::clone(&budget.cache),
             account: Some(account),
             checksum: manifest::Checksum::default(),
             poisoned: false,
@@ -119,7 +115,6 @@ impl RocksDatabase {
             checkpoints: Vec::new(),
             families: self.families.clone(),
             family_options: self.family_options.clone(),
-            cache: Arc::clone(&self.cache),
             account: None,
             checksum: manifest::Checksum::default(),
             poisoned: false,
@@ -359,10 +354,12 @@ impl Database for RocksDatabase {
 
     fn get_many(&self, family: usize, keys: &[&[u8]], found: &mut dyn FnMut(usize, Option<&[u8]>)) {
         let Ok(family) = self.family(family) else { return };
-        let mut options = ReadOptions::default();
-        options.fill_cache(self.cache.admits_batch());
-        let values = self.database.batched_multi_get_cf_opt(family, keys, false, &options);
-        for (index, value) in values.iter().enumerate() {
+        for (index, value) in self
+            .database
+            .batched_multi_get_cf(family, keys, false)
+            .iter()
+            .enumerate()
+        {
             if let Ok(value) = value {
                 found(index, value.as_deref());
             }

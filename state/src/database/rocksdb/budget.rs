@@ -3,10 +3,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, DBCompactionStyle, DBCompressionType, Options, UniversalCompactOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options,
+    UniversalCompactOptions,
 };
 
-use super::block_cache::BlockCache;
 use super::write_memory::{MemtableAccount, WriteMemory};
 use super::{backlog, heads, open_files};
 use crate::format::{is_append_only, suffix_bytes};
@@ -38,7 +38,7 @@ const SHORT_LIVED_COMPRESSION: [DBCompressionType; 3] =
 
 /// The resources shared by all databases of the process.
 pub(crate) struct Budget {
-    pub(super) cache: Arc<BlockCache>,
+    cache: Cache,
     write_memory: Arc<WriteMemory>,
     write_bytes: usize,
     open_files: usize,
@@ -51,7 +51,8 @@ impl Budget {
         let memory_bytes = memory_bytes - row_cache_bytes(memory_bytes);
         let write_bytes = memory_bytes / 2;
         Self {
-            cache: Arc::new(BlockCache::new(memory_bytes - write_bytes)),
+            // Unlike an LRU cache, a HyperClockCache is not split into shards that may be too small for a filter block.
+            cache: Cache::new_hyper_clock_cache(memory_bytes - write_bytes, 0),
             write_memory: WriteMemory::new(write_bytes, memtable_limit(write_bytes)),
             write_bytes,
             open_files: open_files::raise_limit(),
@@ -127,7 +128,7 @@ impl Budget {
     /// reads.
     pub(super) fn family_options(&self, heads: bool) -> Options {
         let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&self.cache.blocks);
+        blocks.set_block_cache(&self.cache);
         blocks.set_block_size(BLOCK_BYTES);
         blocks.set_bloom_filter(10.0, false);
         // Filters and indexes count against the budget too.

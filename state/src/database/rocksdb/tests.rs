@@ -107,7 +107,6 @@ impl Fixture {
                 family_options: families.iter().map(|_| options()).collect(),
                 families,
                 checkpoints,
-                cache: Arc::clone(&self.budget.cache),
                 account: None,
                 checksum: manifest::Checksum::default(),
                 poisoned: false,
@@ -358,25 +357,4 @@ fn a_backlog_of_compactions_is_reported_instead_of_blocking_writes() {
     }
     fixture.flush(true);
     assert!(!fixture.database().is_behind());
-}
-
-#[test]
-fn lookups_find_their_rows_while_a_full_block_cache_admits_few_blocks() {
-    let (mut fixture, value) = (Fixture::new(), Rng(3).value(1_000));
-    let keys = Vec::from_iter((0..8_000).map(|n| row_key(0, &group(2, b"a"), n)));
-    let fill = &mut |batch: &mut dyn BatchWriter| {
-        keys.iter().for_each(|key| batch.put(0, key, key, &value));
-        Ok(())
-    };
-    fixture.database.as_mut().unwrap().apply(fill).unwrap();
-    fixture.flush(false);
-    let admitted = || (0..100).filter(|_| fixture.budget.cache.admits_batch()).count();
-    assert_eq!(admitted(), 100);
-    let mut found = 0;
-    for batch in Vec::from_iter(keys.iter().map(Vec::as_slice)).chunks(16) {
-        let check = &mut |n: usize, row: Option<&[u8]>| found += usize::from(row.unwrap().starts_with(batch[n]));
-        fixture.database().get_many(0, batch, check);
-    }
-    assert_eq!(found, keys.len());
-    assert!((1..20).contains(&admitted()));
 }
