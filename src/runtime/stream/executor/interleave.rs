@@ -15,7 +15,7 @@ use super::{
     TaskExecutor,
     cache_budget::{CacheBudget, cached_updates},
     fetch::fetch,
-    round::{MANY_TASKS, Round, RoundOutcome},
+    round::{Round, RoundOutcome},
 };
 use crate::{
     clock::Now,
@@ -174,8 +174,6 @@ impl TaskExecutor {
         }
         let (waits, timeouts) = self.waiting_policy(manager);
         self.interleaving.begin_round(waits, timeouts, now.elapsed);
-        // An ordered source must keep fetching, because other tasks need the highest timestamp that it has seen.
-        let reads_ahead = manager.active().len() < MANY_TASKS || !self.cx.topology.order_plan().lanes.is_empty();
         let (cx, caches) = (&*self.cx, &mut self.caches);
         let Runnable {
             mut slots, consumer, ..
@@ -186,7 +184,6 @@ impl TaskExecutor {
             caches,
             work,
             waits,
-            reads_ahead,
             timeouts,
             now,
         };
@@ -272,18 +269,13 @@ struct InterleavedPass<'a> {
     caches: &'a mut CacheBudget,
     work: &'a mut RoundOutcome,
     waits: bool,
-    /// Whether to fill input buffers that are not empty. Many tasks would keep their decompressed records for so long
-    /// that these leave the CPU caches. The consumer prefetches in either case.
-    reads_ahead: bool,
     timeouts: Timeouts,
     now: Now,
 }
 
 impl InterleavedPass<'_> {
     fn refill(&mut self, task: &mut Task, group: &mut Group) -> Result<()> {
-        if self.reads_ahead || task.empty_inputs() > 0 {
-            fetch(task, self.consumer, self.cx, self.now.elapsed, self.work)?;
-        }
+        fetch(task, self.consumer, self.cx, self.now.elapsed, self.work)?;
         task.next_timestamp()?;
         task.observe(&mut group.sources, self.consumer, self.timeouts, self.now.elapsed);
         Ok(())

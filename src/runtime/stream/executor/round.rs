@@ -18,7 +18,7 @@ pub(in crate::runtime::stream) const LONGEST_ROUND: Duration = Duration::from_mi
 /// A round fetches for every task, even an idle one. With many tasks, longer rounds and pauses keep that cost small.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
 const PAUSE_PER_TASK: Duration = Duration::from_micros(15);
-pub(super) const MANY_TASKS: usize = 64;
+const MANY_TASKS: usize = 64;
 
 /// Returns the time limit of a round: `usual`, or more if there are many tasks.
 pub(super) fn length(usual: Duration, tasks: usize) -> Duration {
