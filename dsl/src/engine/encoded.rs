@@ -1,9 +1,9 @@
-//! Lets an operator reuse the JSON of a value that has just come from a store or a repartition topic.
+//! Lets an operator reuse the JSON of a value that has just come from a store.
 //!
 //! The JSON is remembered while the value is forwarded. Operators pass values by shared reference, so during that time
 //! the same type and address identify the same value.
 //!
-//! The JSON of an input topic is never reused. It can have fields that the type omits or masks, and lack its defaults.
+//! The JSON of a topic is never reused. It can have fields that the type omits or masks, and lack its defaults.
 use std::{
     any::TypeId,
     cell::{Cell, Ref, RefCell},

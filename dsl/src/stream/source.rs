@@ -24,8 +24,6 @@ struct Source<K, V> {
     extractor: TimestampExtractor<K, V>,
     children: Children<K, V>,
     forwards_key_bytes: bool,
-    /// Whether a sink may reuse the JSON of a value. That skips a round trip, which `new()` makes as Kafka Streams does.
-    forwards_json: bool,
     /// The last record's key and value, kept to reuse their allocations.
     spare_record: Cell<Option<Box<DecodedRecord<K, V>>>>,
     /// Records that were decoded before processing, at most one per topic.
@@ -259,10 +257,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             key_bytes: raw.key.filter(|_| self.forwards_key_bytes),
             is_copy: false,
         };
-        let json = raw.value.filter(|_| self.forwards_json);
-        let json_guard = json.map(|json| cx.encoded.remember(Some((value, json))));
         let result = self.children.forward(cx, record);
-        drop(json_guard);
         self.spare_record.set(Some(pair));
         result
     }
@@ -298,9 +293,6 @@ fn new_source<K: 'static, V: 'static>(
             extractor: extractor.clone(),
             children: scope.source_children()?,
             forwards_key_bytes: forwards_key_bytes && scope.context().passes_key_bytes(&key),
-            forwards_json: value.is_json()
-                && scope.context().exact_rules.is_exact
-                && scope.repartition_topics.contains_key(scope.name()),
             spare_record: Cell::default(),
             predecoded: RefCell::default(),
         });

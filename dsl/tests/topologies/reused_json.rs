@@ -1,4 +1,4 @@
-//! A value is not serialized again if its JSON is known, unless that JSON comes from an input topic.
+//! A value is not serialized again if its JSON is known, unless that JSON comes from a topic.
 use std::cell::Cell;
 
 use millstream_dsl::{json_serde, prelude::*};
@@ -24,7 +24,7 @@ fn counted<S: serde::Serializer>(shop: &str, to: S) -> Result<S::Ok, S::Error> {
 const INPUT: &[u8] = br#"{"shop": "s1", "card_number": "4111"}"#;
 
 #[test]
-fn a_rekeyed_record_is_serialized_once_and_has_only_the_fields_of_its_type() -> TestResult {
+fn a_rekeyed_record_has_only_the_fields_of_its_type() -> TestResult {
     let builder = StreamsBuilder::exact();
     let payments = builder.stream::<String, Payment>("in");
     let by_shop = payments.select_key(|_, payment| payment.shop.clone());
@@ -43,7 +43,7 @@ fn a_rekeyed_record_is_serialized_once_and_has_only_the_fields_of_its_type() -> 
         let values = driver.output(topic, StringSerde, StringSerde)?.read_values()?;
         assert_eq!(values, [format!(r#"{{"shop":"s1","cents":{cents}}}"#)]);
     }
-    assert_eq!(SERIALIZATIONS.get(), 2, "the repartitioned value and the changed one");
+    assert_eq!(SERIALIZATIONS.get(), 3, "once for each topic");
     Ok(())
 }
 
