@@ -11,8 +11,8 @@ use crate::app::AppProcess;
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R08",
-    fault: "memory is limited (cgroup, or else RLIMIT_DATA) to the store budget plus 256 MiB, which must suffice, or \
-            to less than the process needs",
+    fault: "memory is limited (cgroup, or else RLIMIT_DATA) to less than the process needs, and then to the store \
+            budget plus 256 MiB, which must suffice",
     full_count: 20,
     seconds_each: 12.0,
     run: memory_limited,
@@ -34,25 +34,22 @@ fn memory_limited(s: &mut Execution<'_>) -> ChaosResult {
         ..TestAppOptions::default()
     };
     let mut peak = 0;
-    s.run_standard(options, |s, app, round| {
+    s.run_standard(options, |s, app, _| {
         app.kill(0)?;
         let limiter = Limiter::find(&app.id);
         s.outcome.variant(limiter.name());
-        if round % 2 == 0 {
-            s.outcome.variant("enough");
-            app.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
-            app.wait_until_running(0)?;
-            std::thread::sleep(LOAD_DURATION);
-            if app.process(0)?.has_ended() {
-                s.outcome.violation("died within its memory budget and 256 MiB");
-            } else {
-                peak = peak.max(limiter.peak(app.process(0)?)?);
-            }
+        app.start_under(0, &limiter.runner(limiter.insufficient_bytes())?)?;
+        let died = app.process(0)?.wait_until_ended(EXIT_LIMIT);
+        s.outcome.require_event("ran out of memory", died);
+        kill_if_running(app)?;
+
+        app.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
+        app.wait_until_running(0)?;
+        std::thread::sleep(LOAD_DURATION);
+        if app.process(0)?.has_ended() {
+            s.outcome.violation("died within its memory budget and 256 MiB");
         } else {
-            s.outcome.variant("too little");
-            app.start_under(0, &limiter.runner(limiter.insufficient_bytes())?)?;
-            let died = app.process(0)?.wait_until_ended(EXIT_LIMIT);
-            s.outcome.require_event("ran out of memory", died);
+            peak = peak.max(limiter.peak(app.process(0)?)?);
         }
         kill_if_running(app)?;
         restart(app, 0)
