@@ -6,11 +6,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rdkafka::client::ClientContext;
-use rdkafka::config::ClientConfig;
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 
 use super::ChaosResult;
+use crate::kafka::producer_config;
 
 pub(super) const KEYS: usize = 48;
 /// The number of records that the feeder sends between two pauses. Each of them has a different key.
@@ -70,20 +70,13 @@ impl Feeder {
     pub(super) fn start(bootstrap: &str, topic: &str, transactional_id: Option<&str>) -> ChaosResult<Self> {
         let counts = Arc::new(Counts::default());
         let stop = Arc::new(AtomicBool::new(false));
-        let mut config = ClientConfig::new();
-        config
-            .set("bootstrap.servers", bootstrap)
-            .set("client.id", "feeder")
-            .set("enable.idempotence", "true")
-            .set("partitioner", "murmur2_random")
-            .set("linger.ms", "5")
-            .set("reconnect.backoff.max.ms", "500");
-        match transactional_id {
-            Some(id) => config.set("transactional.id", id),
-            None => config.set("message.timeout.ms", DELIVERY_LIMIT_MS),
-        };
-        let producer: BaseProducer<FailureCounter> = config.create_with_context(FailureCounter(Arc::clone(&counts)))?;
         let transactional = transactional_id.is_some();
+        let mut config = producer_config(bootstrap, transactional_id);
+        config.set("client.id", "feeder");
+        if !transactional {
+            config.set("message.timeout.ms", DELIVERY_LIMIT_MS);
+        }
+        let producer: BaseProducer<FailureCounter> = config.create_with_context(FailureCounter(Arc::clone(&counts)))?;
         if transactional {
             producer.init_transactions(FLUSH_LIMIT)?;
         }

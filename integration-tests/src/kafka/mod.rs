@@ -23,7 +23,7 @@ pub use millstream_test_broker::{
     HarnessError, KAFKA_VERSION, Realm, Result, ServerConfig, Signal, Version, cache_dir, free_ports, kafka_libs,
     send_signal,
 };
-pub use observer::{NewRecord, Observer};
+pub use observer::{NewRecord, Observer, producer_config};
 pub use read::{ObservedRecord, View};
 pub use security::{CertKind, Security};
 pub use server::KafkaServer;

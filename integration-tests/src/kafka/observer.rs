@@ -322,18 +322,28 @@ impl Observer {
 
     /// Returns an idempotent producer with Java's partitioner, for tests that produce in the background.
     pub fn producer(&self, transactional_id: Option<&str>) -> Result<BaseProducer> {
-        let mut config = self.config();
-        config
-            .set("enable.idempotence", "true")
-            .set("partitioner", "murmur2_random")
-            // Raise the client's size limit above the broker's, so that the broker decides what is too large.
-            .set("message.max.bytes", "2000000")
-            .set("linger.ms", "5");
-        if let Some(id) = transactional_id {
-            config.set("transactional.id", id);
-        }
-        config.create().context(|| "making a producer".to_owned())
+        producer_config(&self.bootstrap, transactional_id)
+            .create()
+            .context(|| "making a producer".to_owned())
     }
+}
+
+/// Returns the settings of a librdkafka producer that writes each record once, with Java's partitioner.
+pub fn producer_config(bootstrap: &str, transactional_id: Option<&str>) -> ClientConfig {
+    let mut config = base_config(bootstrap);
+    config
+        .set("enable.idempotence", "true")
+        .set("partitioner", "murmur2_random")
+        // Raise the client's size limit above the broker's, so that the broker decides what is too large.
+        .set("message.max.bytes", "2000000")
+        .set("linger.ms", "5");
+    match transactional_id {
+        Some(id) => config.set("transactional.id", id),
+        // A request that follows a failed one gets OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then bumps its epoch, so
+        // brokers no longer recognize retries of unacknowledged batches, in any partition (librdkafka#4953).
+        None => config.set("max.in.flight.requests.per.connection", "1"),
+    };
+    config
 }
 
 fn base_config(bootstrap: &str) -> ClientConfig {

@@ -1,8 +1,13 @@
 //! Tests of the harness: a cluster starts and stores records, and its brokers can be stopped and restarted.
 use std::time::Duration;
 
-use millstream_integration_tests::kafka::{KafkaServer, NewRecord, ObservedRecord, Observer, Result, View};
-use millstream_test_broker::{JvmCluster, ServerConfig, Signal};
+use millstream_integration_tests::kafka::{
+    KafkaServer, NewRecord, ObservedRecord, Observer, Result, View, producer_config,
+};
+use millstream_integration_tests::proxy::{Action, Proxy, Route, Rule, Side, api};
+use millstream_test_broker::{JvmCluster, ServerConfig, Signal, free_ports};
+use rdkafka::ClientConfig;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
 use crate::support::TIMEOUT;
 
@@ -41,7 +46,6 @@ fn single_broker_isolates_transactions() {
 
 #[test]
 fn an_open_transaction_is_seen_and_a_missing_topic_is_an_error() {
-    use rdkafka::producer::{BaseRecord, Producer};
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     observer.create_topic("open-transaction", 1).unwrap();
@@ -70,6 +74,43 @@ fn an_open_transaction_is_seen_and_a_missing_topic_is_an_error() {
 
 mod extended {
     use super::*;
+
+    /// Produces "a" to "d" while the proxy drops the response for "b" and the next request. Returns the topic's values.
+    fn produce_with_sequence_gap(config: &ClientConfig, topic: &str, proxy: &Proxy, observer: &Observer) -> String {
+        observer.create_topic(topic, 1).unwrap();
+        let producer: BaseProducer = config.create().unwrap();
+        let send = |value| producer.send(BaseRecord::<str, str>::to(topic).payload(value)).unwrap();
+        send("a");
+        producer.flush(TIMEOUT).unwrap();
+        for (value, side) in [("b", Side::Response), ("c", Side::Request)] {
+            let dropped = proxy.arm(Rule::new(api::PRODUCE, side, Action::Drop));
+            send(value);
+            assert!(dropped.wait_matched(1, TIMEOUT));
+        }
+        send("d");
+        producer.flush(TIMEOUT).unwrap();
+        let records = observer.read_committed(topic).unwrap();
+        records.iter().map(ObservedRecord::value_text).collect()
+    }
+
+    #[test]
+    fn input_producer_writes_each_record_once_after_a_sequence_gap() {
+        let ports = free_ports(2).unwrap();
+        let (broker, listen) = (ports[0], ports[1]);
+        let server = KafkaServer::start_with(&ServerConfig::new(1).second_listener(broker, listen)).unwrap();
+        let proxy = Proxy::start(&[Route { listen, broker }], None).unwrap();
+        let observer = server.observer().unwrap();
+        let mut config = producer_config(&proxy.bootstrap(), None);
+        config.set("socket.timeout.ms", "5000");
+        assert_eq!(produce_with_sequence_gap(&config, "serial", &proxy, &observer), "abcd");
+
+        config.remove("max.in.flight.requests.per.connection");
+        assert_eq!(
+            produce_with_sequence_gap(&config, "pipelined", &proxy, &observer),
+            "abbcd",
+            "if librdkafka no longer duplicates, remove the workaround and its entry in docs/guarantees.md"
+        );
+    }
 
     #[test]
     fn paused_broker_stops_when_its_server_is_dropped() {
