@@ -1,7 +1,10 @@
 //! `cargo xtask simulate` and `mutants`: build and run the deterministic simulations.
+use std::process::Command;
+
 use clap::Args;
 
-use crate::run::{self, Result, built_program, cargo_for_faults};
+use crate::paths;
+use crate::run::{self, Result};
 pub(crate) use millstream_test_options::simulate::Options;
 
 /// Mutation tests search a range of seeds for each bug, so they take no option for a single seed or a batch.
@@ -20,8 +23,7 @@ pub(crate) struct MutantOptions {
 
 /// Injects each known bug in turn, and checks that a simulation detects it.
 pub(crate) fn mutants(options: &MutantOptions) -> Result {
-    run::run(&mut cargo_for_faults(&["simulate"]))?;
-    let mut simulate = built_program("simulate");
+    let mut simulate = build()?;
     simulate.arg("--mutants");
     simulate.args(["--seeds", &options.seeds.to_string()]);
     simulate.args(["--from", &options.from.to_string()]);
@@ -32,7 +34,13 @@ pub(crate) fn run(options: &Options) -> Result {
     if options.mutants {
         run::warn_of_unused_options("--mutants", UNUSED_BY_MUTANTS);
     }
-    run::run(&mut cargo_for_faults(&["simulate"]))?;
-    // `--history` is relative to the user's directory.
-    run::run(built_program("simulate").current_dir(".").args(run::task_arguments()))
+    run::run(build()?.args(run::task_arguments()))
+}
+
+/// Builds `simulate` without the features of other packages, which would add RocksDB, librdkafka and Parquet.
+fn build() -> Result<Command> {
+    let mut cargo = run::cargo();
+    cargo.args(["build", "--locked", "--profile=simulation"]);
+    run::run(cargo.args(["--package=millstream-simulation", "--features=mutants"]))?;
+    Ok(Command::new(paths::target().join("simulation/simulate")))
 }

@@ -17,7 +17,7 @@ const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
 const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
 /// The test programs that only compute. They run at a low CPU priority, which cannot make them fail.
-const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation", "state/tests/kinds", "dsl"];
+const CPU_BOUND: [&str; 3] = ["integration-tests/simulation", "state/tests/kinds", "dsl"];
 
 struct Program {
     executable: PathBuf,

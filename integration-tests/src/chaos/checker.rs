@@ -14,9 +14,9 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::ChaosResult;
 use super::feeder::{KEYS, key, key_index};
-use crate::applications::OUTPUT;
-use crate::fold::decode_i64;
-use crate::history::{Event, Record, Recorder};
+use millstream_simulation::applications::OUTPUT;
+use millstream_simulation::fold::decode_i64;
+use millstream_simulation::history::{Event, Record, Recorder};
 
 /// The maximum number of wrong counts to report. One bug often makes all later counts wrong.
 const VIOLATIONS_KEPT: usize = 20;

@@ -12,9 +12,9 @@ use super::world::ChaosEnv;
 use super::{ApplicationFailure, checker::OutputChecker};
 use super::{ChaosResult, Execution, Outcome, RECOVERY_BOUND};
 use crate::app::{AppEvent, AppOptions, AppProcess};
-use crate::applications::Application;
-use crate::history::{Event, History, Recorder, RunHeader, check};
 use crate::kafka::Access;
+use millstream_simulation::applications::Application;
+use millstream_simulation::history::{Event, History, Recorder, RunHeader, check};
 
 pub(super) const PARTITIONS: i32 = 3;
 /// The file that records the events of the run, in `TestApp::root`. `simulate --history FILE` can check it later.

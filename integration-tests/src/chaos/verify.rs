@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::feeder::key_index;
 use super::polling::wait_until;
 use super::{ChaosResult, Outcome};
-use crate::applications::OUTPUT;
-use crate::fold::{PerKey, compare, decode_i64, running_counts};
-use crate::history::{Event, Record, Recorder};
 use crate::kafka::{ObservedRecord, Observer};
+use millstream_simulation::applications::OUTPUT;
+use millstream_simulation::fold::{PerKey, compare, decode_i64, running_counts};
+use millstream_simulation::history::{Event, Record, Recorder};
 
 pub(super) struct Expectation<'a> {
     pub(super) application_id: &'a str,

@@ -8,7 +8,7 @@ use millstream::dsl::engine::{Handlers, LogAndContinue};
 use millstream::prelude::*;
 use millstream::{Error, ErrorKind};
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer};
-use millstream_integration_tests::random::Lcg;
+use millstream_simulation::random::Lcg;
 use tokio::runtime::Runtime;
 
 use crate::support::{TIMEOUT, access_for, exactly_once, until};

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use millstream_integration_tests::app::{AppOptions, AppProcess};
-use millstream_integration_tests::fold::{self, PerKey};
 use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer, ServerConfig};
+use millstream_simulation::fold::{self, PerKey};
 
 use crate::support::{TIMEOUT, committed_counts, counting_app};
 

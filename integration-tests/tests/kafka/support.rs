@@ -15,10 +15,8 @@ use millstream::{
     prelude::*,
 };
 use millstream_cli::{Exit, Failure, Invocation, Terminal};
-use millstream_integration_tests::{
-    fold::PerKey,
-    kafka::{Access, KafkaServer, Observer},
-};
+use millstream_integration_tests::kafka::{Access, KafkaServer, Observer};
+use millstream_simulation::fold::PerKey;
 
 /// The timeout of every wait. Keep it well below five minutes, after which clients refresh their metadata anyway.
 /// Otherwise a client that fails to request a refresh would pass.

@@ -60,12 +60,13 @@ const LIBRARY: [&str; 6] = [
     "millstream-schemas",
 ];
 /// The applications under test and the test broker, which unlisted crates may also depend on.
-const TEST_TARGETS: [&str; 7] = [
+const TEST_TARGETS: [&str; 8] = [
     "millstream-cli",
     "millstream-examples",
     "millstream-examples-common",
     "millstream-examples-fraud",
     "millstream-integration-tests",
+    "millstream-simulation",
     TEST_BROKER,
     TEST_OPTIONS,
 ];

@@ -8,7 +8,7 @@ use super::Finding;
 use super::files::File;
 
 const DSL: &str = "dsl/src/";
-const GENERATOR: &str = "integration-tests/src/simulation/combinations/build/";
+const GENERATOR: &str = "integration-tests/simulation/src/combinations/build/";
 /// An `impl` block defines operators if its header contains one of these type names.
 const TYPES: [&str; 3] = ["KStream<", "KTable<", "KGrouped"];
 /// Methods without state or time.

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use millstream::prelude::*;
 use millstream::{CloseOptions, KafkaStreams};
 use millstream_integration_tests::app::{AppOptions, AppProcess};
-use millstream_integration_tests::fold;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer, ServerConfig, Signal, send_signal};
+use millstream_simulation::fold;
 use millstream_test_broker::kafka_streams_libs;
 
 use crate::support::{Process, TIMEOUT, committed_counts, counting_app, exactly_once, until};

@@ -5,7 +5,7 @@ use std::{
 };
 
 use millstream::prelude::*;
-use millstream_integration_tests::random::Lcg;
+use millstream_simulation::random::Lcg;
 
 fn sqlite(script: &str) -> String {
     let mut command = Command::new("sqlite3");

@@ -2,7 +2,7 @@
 use std::{ops::Range, time::UNIX_EPOCH};
 
 use millstream::partition_of;
-use millstream_integration_tests::random::Lcg;
+use millstream_simulation::random::Lcg;
 
 pub(super) const PARTITIONS: i32 = 6;
 /// The source topics, in the order in which the application declares them.

@@ -15,8 +15,8 @@
 //! - I10: the output of a key is in input order.
 //!
 //! ```
-//! use millstream_integration_tests::applications::Application;
-//! use millstream_integration_tests::history::{Event, History, Record, RunHeader, check};
+//! use millstream_simulation::applications::Application;
+//! use millstream_simulation::history::{Event, History, Record, RunHeader, check};
 //!
 //! let mut history = History::new(RunHeader::new(Application::Relay, "a test", true));
 //! for (offset, value) in [(0, "a"), (1, "b")] {

@@ -5,7 +5,7 @@
 use super::super::draw;
 use super::super::plan::{Contract, Defined, Emit, Join, Op, Plan, RollingOp, Weights, Window, Windows};
 use super::Edit;
-use crate::simulation::scenarios::{SeedRng, pick};
+use crate::scenarios::{SeedRng, pick};
 
 /// A TTL that is longer than the time range of any input, so no row expires.
 const LONG_TTL: i64 = 1_000_000;

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
-use millstream_integration_tests::applications::Application;
-use millstream_integration_tests::history::{History, Invariant, check};
-use millstream_integration_tests::simulation::{
+use millstream_simulation::applications::Application;
+use millstream_simulation::history::{History, Invariant, check};
+use millstream_simulation::{
     Batch, CLASSIC_SEEDS, Totals,
     combinations::{Combination, Mode},
     history, lifecycle,
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     #[cfg(feature = "mutants")]
     if options.mutants {
         let seeds = options.from..options.from + options.seeds;
-        return exit_code(millstream_integration_tests::simulation::mutants::detects_all(&seeds));
+        return exit_code(millstream_simulation::mutants::detects_all(&seeds));
     }
     exit_code(run(&options))
 }

@@ -56,7 +56,7 @@ pub enum Violation {
 }
 
 /// Decodes a number as `I64Serde` writes it. Returns `None` unless there are exactly eight bytes.
-pub(crate) fn decode_i64(bytes: &[u8]) -> Option<i64> {
+pub fn decode_i64(bytes: &[u8]) -> Option<i64> {
     bytes.try_into().ok().map(i64::from_be_bytes)
 }
 

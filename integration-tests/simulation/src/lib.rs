@@ -1,10 +1,13 @@
 //! The simulation suites. Each seed selects an application and its settings. The simulated cluster records a list of
-//! events, the [history](crate::history). The same checkers verify it and the history of a run on real Kafka.
+//! events, the [history](mod@history). The same checkers verify it and the history of a run on real Kafka.
 
+pub mod applications;
 mod batch;
 mod clean_shutdown;
 pub mod combinations;
 mod events;
+pub mod fold;
+pub mod history;
 mod input;
 pub mod lifecycle;
 #[cfg(feature = "mutants")]
@@ -12,6 +15,7 @@ pub mod mutants;
 mod mutation;
 mod observed;
 pub mod operators;
+pub mod random;
 mod scenarios;
 mod watch;
 

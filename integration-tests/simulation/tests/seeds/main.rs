@@ -16,9 +16,9 @@ use std::sync::OnceLock;
 
 use millstream::prelude::*;
 use millstream::testing::{Faults, Simulator};
-use millstream_integration_tests::applications::{Application, topology};
-use millstream_integration_tests::history::{Event, History, Record, RunHeader, Tampering, check};
-use millstream_integration_tests::simulation::{
+use millstream_simulation::applications::{Application, topology};
+use millstream_simulation::history::{Event, History, Record, RunHeader, Tampering, check};
+use millstream_simulation::{
     Batch, CLASSIC_SEEDS, Totals, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
 };
 
@@ -307,7 +307,7 @@ fn replays_equal_the_ordered_live_run() {
 }
 
 fn driver_equals_a_replay(seeds: u64) {
-    let compared = millstream_integration_tests::simulation::combinations::compare_driver_with_replay(0..seeds);
+    let compared = millstream_simulation::combinations::compare_driver_with_replay(0..seeds);
     let (rows, cycles) = compared.unwrap_or_else(|difference| panic!("{difference}"));
     assert!(
         rows > 10 * seeds && cycles > seeds / 300,
@@ -434,7 +434,7 @@ fn warm_starts_equal_one_uninterrupted_run() {
 fn operators_equal_their_models() {
     // In these seeds of `rolling`, an instance restarts while its at-least-once writes are in flight.
     let late_writes = [5_106, 5_764];
-    for suite in millstream_integration_tests::simulation::operators::SUITES {
+    for suite in millstream_simulation::operators::SUITES {
         let known = late_writes.into_iter().filter(|_| suite.name == "rolling");
         for seed in (0..12).chain(known).map(|n| suite.first_seed() + n) {
             suite

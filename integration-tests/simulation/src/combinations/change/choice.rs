@@ -5,7 +5,7 @@ use super::super::model::Results;
 use super::super::plan::{Contract, Plan};
 use super::discard::{Discard, Method};
 use super::{Change, Edit, exact, keys, settings};
-use crate::simulation::scenarios::{SeedRng, pick};
+use crate::scenarios::{SeedRng, pick};
 
 /// The number of plans that are tried for one set of kinds. Some sets fit few plans, or none.
 const MAX_ATTEMPTS: usize = 25;

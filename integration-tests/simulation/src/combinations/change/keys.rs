@@ -3,7 +3,7 @@
 use millstream::dsl::serde::{Serde, SerdeError};
 
 use super::super::plan::{Calls, Contract, Node, Op, Plan};
-use crate::simulation::scenarios::SeedRng;
+use crate::scenarios::SeedRng;
 
 /// Writes a number as eight bytes and an optional field, and reads it with or without the field. The order of the keys
 /// is the same in every encoding. Values have the same type, so they gain the field too.

@@ -5,7 +5,7 @@ use super::super::exact::Exact;
 use super::super::model::Results;
 use super::super::plan::{OutputShape, Plan};
 use super::Edit;
-use crate::simulation::scenarios::SeedRng;
+use crate::scenarios::SeedRng;
 
 /// Returns `None` if the seed with this number keeps its plan, as it does if `exact()` rejects a version.
 pub(super) fn convert(mut plan: Plan, number: u64) -> Option<(Plan, Results)> {

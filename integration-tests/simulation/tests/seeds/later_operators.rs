@@ -1,5 +1,5 @@
 //! Random topologies with the operators that the first seeds of a mode do not have.
-use millstream_integration_tests::simulation::combinations::{Combination, Mode};
+use millstream_simulation::combinations::{Combination, Mode};
 
 /// Runs the first of the mode's topologies that have the operator, and returns the failures.
 fn failures(operator: &str, mode: Mode, count: usize) -> Vec<String> {
