@@ -4,6 +4,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::BoxFuture;
+
 use crate::{
     MetricsHandle,
     client::Progress,
@@ -211,36 +213,42 @@ impl StreamsHandle {
     /// # Errors
     /// The error that stopped the application, or `Timeout` with the remaining lag.
     pub async fn caught_up(&self, timeout: Duration) -> Result<()> {
-        let start = Instant::now();
-        while self.0.get().is_none() {
-            if start.elapsed() > timeout {
-                return Err(Error::new(ErrorKind::Timeout, format!("not started after {timeout:?}")));
+        self.catching_up(timeout).await
+    }
+
+    fn catching_up(&self, timeout: Duration) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let start = Instant::now();
+            while self.0.get().is_none() {
+                if start.elapsed() > timeout {
+                    return Err(Error::new(ErrorKind::Timeout, format!("not started after {timeout:?}")));
+                }
+                tokio::time::sleep(LAG_CHECK_INTERVAL).await;
             }
-            tokio::time::sleep(LAG_CHECK_INTERVAL).await;
-        }
-        self.until_connectors_caught_up(Role::Source, start, timeout).await?;
-        // A topology with ordered repartition may still have timers or windows to fire when the lag is zero. Wait for
-        // those that are due by `target`, the highest input timestamp when the lag is first zero. It is not
-        // updated afterwards, because live input would raise it forever.
-        let mut target = None;
-        loop {
-            self.wait_until_open(timeout.saturating_sub(start.elapsed())).await?;
-            // Check for unfinished historical input first, so that the lag includes all records that it has caused.
-            let awaits_history = self.awaits_history();
-            let remaining = self.read_progress((start, timeout), Progress::remaining).await?;
-            let left = remaining.records.max(awaits_history.into());
-            target = target.or(remaining.max_fetched_ms.filter(|_| left == 0));
-            if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
-                self.until_state_is_visible().await?;
-                self.until_output_is_visible((start, timeout)).await?;
-                return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
+            self.until_connectors_caught_up(Role::Source, start, timeout).await?;
+            // A topology with ordered repartition may still have timers or windows to fire when the lag is zero. Wait for
+            // those that are due by `target`, the highest input timestamp when the lag is first zero. It is not
+            // updated afterwards, because live input would raise it forever.
+            let mut target = None;
+            loop {
+                self.wait_until_open(timeout.saturating_sub(start.elapsed())).await?;
+                // Check for unfinished historical input first, so that the lag includes all records that it has caused.
+                let awaits_history = self.awaits_history();
+                let remaining = self.read_progress((start, timeout), Progress::remaining).await?;
+                let left = remaining.records.max(awaits_history.into());
+                target = target.or(remaining.max_fetched_ms.filter(|_| left == 0));
+                if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
+                    self.until_state_is_visible().await?;
+                    self.until_output_is_visible((start, timeout)).await?;
+                    return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
+                }
+                if start.elapsed() > timeout {
+                    return Err(not_caught_up(left, timeout));
+                }
+                self.running()?.controls.request_commit();
+                tokio::time::sleep(LAG_CHECK_INTERVAL).await;
             }
-            if start.elapsed() > timeout {
-                return Err(not_caught_up(left, timeout));
-            }
-            self.running()?.controls.request_commit();
-            tokio::time::sleep(LAG_CHECK_INTERVAL).await;
-        }
+        })
     }
 
     /// Retries while a coordinator or a leader moves, until a wait with this start and timeout is over.

@@ -10,6 +10,7 @@ use axum::{
     routing::{get, post},
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
+use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -249,6 +250,15 @@ impl HttpService {
             .advised("choose an address of this machine and a port that is free")
             .caused_by(error)
         })?;
+        self.accepting(listener).await
+    }
+
+    /// Returns a boxed future, so that the HTTP server is compiled here and not in the caller's crate.
+    fn accepting(self, listener: TcpListener) -> BoxFuture<'static, Result<()>> {
+        Box::pin(self.accept(listener))
+    }
+
+    async fn accept(self, listener: TcpListener) -> Result<()> {
         if let Ok(address) = listener.local_addr() {
             tracing::info!(%address, "the HTTP service is listening");
         }

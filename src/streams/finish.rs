@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
+
 use super::KafkaStreams;
 use crate::{
     client::Progress,
@@ -31,25 +33,33 @@ impl KafkaStreams {
     /// # Errors
     /// The error that stopped the application, or `Timeout`.
     pub async fn finish(&self, timeout: Duration) -> Result<()> {
-        let (start, running) = (Instant::now(), self.handle.running()?);
-        let finishing = Finishing(&running.controls);
-        let mut before = None;
-        loop {
-            self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
-            let remaining_work = self.handle.read_progress((start, timeout), Progress::remaining).await?;
-            let stage = (remaining_work.records == 0).then_some(remaining_work.open_stage);
-            // `stage` is the first stage with open windows, or `u32::MAX` if all are closed. Act only if two polls in a
-            // row agree, because committed offsets can become visible before the output of their transaction.
-            match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
-                Some(u32::MAX) => return Ok(()),
-                Some(stage) => finishing.0.finish_stages(stage + 1),
-                None => {}
+        self.finishing(timeout).await
+    }
+
+    fn finishing(&self, timeout: Duration) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (start, running) = (Instant::now(), self.handle.running()?);
+            let finishing = Finishing(&running.controls);
+            let mut before = None;
+            loop {
+                self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
+                let remaining_work = self.handle.read_progress((start, timeout), Progress::remaining).await?;
+                let stage = (remaining_work.records == 0).then_some(remaining_work.open_stage);
+                // `stage` is the first stage with open windows, or `u32::MAX` if all are closed. Act only if two polls in a
+                // row agree, because committed offsets can become visible before the output of their transaction.
+                match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
+                    Some(u32::MAX) => return Ok(()),
+                    Some(stage) => finishing.0.finish_stages(stage + 1),
+                    None => {}
+                }
+                if start.elapsed() > timeout {
+                    let error = Error::new(ErrorKind::Timeout, format!("windows are still open after {timeout:?}"));
+                    return Err(
+                        error.advised("call finish() on every instance, after the input has ended, and pause none")
+                    );
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
-            if start.elapsed() > timeout {
-                let error = Error::new(ErrorKind::Timeout, format!("windows are still open after {timeout:?}"));
-                return Err(error.advised("call finish() on every instance, after the input has ended, and pause none"));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        })
     }
 }

@@ -1,8 +1,13 @@
 //! Starts an instance. Settings and topics are validated first, so that an invalid setup fails immediately.
+//!
+//! The body of an `async fn` is compiled in each crate that awaits it. Public ones with a large body therefore await a
+//! boxed future, which is compiled here.
 use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
+
+use futures::future::BoxFuture;
 
 use super::{CloseOptions, KafkaStreams, KafkaStreamsBuilder};
 use crate::{
@@ -72,18 +77,19 @@ impl KafkaStreamsBuilder {
         self.plan(Arc::new(cluster), topology).await
     }
 
-    async fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<DeploymentPlan> {
-        self.with_startup(cluster, topology, |startup, admin, clock| {
+    fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> BoxFuture<'static, Result<DeploymentPlan>> {
+        Box::pin(self.with_startup(cluster, topology, |startup, admin, clock| {
             let steps = Steps::new(move || clock.now(), async |timer| startup.dry_run(timer, admin).await);
             complete(steps, &AtomicBool::new(false))
-        })
-        .await
+        }))
     }
 
-    async fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<KafkaStreams> {
-        let app = self.create(cluster, topology, Arc::default()).await?;
-        let in_time = app.wait_until_joined().await;
-        app.check_started(in_time).await
+    fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> BoxFuture<'static, Result<KafkaStreams>> {
+        Box::pin(async {
+            let app = self.create(cluster, topology, Arc::default()).await?;
+            let in_time = app.wait_until_joined().await;
+            app.check_started(in_time).await
+        })
     }
 
     /// Checks the setup and starts the threads.

@@ -10,6 +10,8 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use futures::Stream;
 
+use futures::future::BoxFuture;
+
 use crate::{
     cluster::kafka::Client,
     config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChanges},
@@ -238,15 +240,21 @@ impl KafkaStreams {
     /// Like `until_stopped`, with close options. A service that a supervisor restarts can
     /// [remain in the group](CloseOptions::remain_in_group).
     pub async fn until_stopped_with(self, options: CloseOptions) -> Result<()> {
-        let has_ended = self.state.wait_until(|s| s.state().is_final());
-        tokio::select! {
-            () = has_ended => {}
-            signal = stop_signal() => {
-                tracing::info!("{signal} received, closing");
-                return self.close(options).await;
+        self.stopping(options).await
+    }
+
+    fn stopping(self, options: CloseOptions) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let has_ended = self.state.wait_until(|s| s.state().is_final());
+            tokio::select! {
+                () = has_ended => {}
+                signal = stop_signal() => {
+                    tracing::info!("{signal} received, closing");
+                    return self.close(options).await;
+                }
             }
-        }
-        self.state.error().map_or(Ok(()), Err)
+            self.state.error().map_or(Ok(()), Err)
+        })
     }
 
     /// Finishes the current records, commits, releases the tasks, leaves the group and makes the state durable, so that
@@ -254,39 +262,47 @@ impl KafkaStreams {
     ///
     /// # Errors
     /// The error that had stopped the instance, or `Timeout` if closing took too long.
-    pub async fn close(mut self, options: CloseOptions) -> Result<()> {
-        self.state.transition_to(State::PendingShutdown);
-        let has_ended = |s: &StateMachine| s.state().is_final();
-        // Reserve time for a forced stop.
-        let forced_stop_timeout = (options.timeout / 10).min(Duration::from_secs(1));
-        let in_time = !options.timeout.is_zero() && {
-            self.instance.request_stop(options.remains_in_group);
-            let clean_stop_timeout = options.timeout - forced_stop_timeout;
-            tokio::time::timeout(clean_stop_timeout, self.state.wait_until(has_ended))
+    pub async fn close(self, options: CloseOptions) -> Result<()> {
+        self.closing(options).await
+    }
+
+    fn closing(mut self, options: CloseOptions) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            self.state.transition_to(State::PendingShutdown);
+            let has_ended = |s: &StateMachine| s.state().is_final();
+            // Reserve time for a forced stop.
+            let forced_stop_timeout = (options.timeout / 10).min(Duration::from_secs(1));
+            let in_time = !options.timeout.is_zero() && {
+                self.instance.request_stop(options.remains_in_group);
+                let clean_stop_timeout = options.timeout - forced_stop_timeout;
+                tokio::time::timeout(clean_stop_timeout, self.state.wait_until(has_ended))
+                    .await
+                    .is_ok()
+            };
+            if in_time {
+                return self.state.error().map_or(Ok(()), Err);
+            }
+            self.instance.controls().kill();
+            let forced_stop_timeout = match options.timeout.is_zero() {
+                true => Duration::from_secs(5),
+                false => forced_stop_timeout.max(Duration::from_millis(200)),
+            };
+            let stopped = tokio::time::timeout(forced_stop_timeout, self.state.wait_until(has_ended))
                 .await
-                .is_ok()
-        };
-        if in_time {
-            return self.state.error().map_or(Ok(()), Err);
-        }
-        self.instance.controls().kill();
-        let forced_stop_timeout = match options.timeout.is_zero() {
-            true => Duration::from_secs(5),
-            false => forced_stop_timeout.max(Duration::from_millis(200)),
-        };
-        let stopped = tokio::time::timeout(forced_stop_timeout, self.state.wait_until(has_ended))
-            .await
-            .is_ok();
-        self.instance.detach();
-        if let Some(error) = self.state.error() {
-            return Err(error);
-        }
-        let what = match stopped {
-            true => "the threads were stopped before they had finished",
-            false => "a thread is still busy, possibly in a function of the topology, and will stop when that returns",
-        };
-        let message = format!("closing took longer than {:?}; {what}", options.timeout);
-        Err(Error::new(ErrorKind::Timeout, message))
+                .is_ok();
+            self.instance.detach();
+            if let Some(error) = self.state.error() {
+                return Err(error);
+            }
+            let what = match stopped {
+                true => "the threads were stopped before they had finished",
+                false => {
+                    "a thread is still busy, possibly in a function of the topology, and will stop when that returns"
+                }
+            };
+            let message = format!("closing took longer than {:?}; {what}", options.timeout);
+            Err(Error::new(ErrorKind::Timeout, message))
+        })
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
     },
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 
 use super::{CloseOptions, KafkaStreamsBuilder, stop_signal};
 use crate::{
@@ -41,7 +41,21 @@ impl KafkaStreamsBuilder {
         self.serve(Arc::new(cluster), topology, options).await
     }
 
-    async fn serve(self, cluster: Arc<dyn Cluster>, topology: Topology, options: CloseOptions) -> Result<()> {
+    fn serve(
+        self,
+        cluster: Arc<dyn Cluster>,
+        topology: Topology,
+        options: CloseOptions,
+    ) -> BoxFuture<'static, Result<()>> {
+        Box::pin(self.serve_until_stopped(cluster, topology, options))
+    }
+
+    async fn serve_until_stopped(
+        self,
+        cluster: Arc<dyn Cluster>,
+        topology: Topology,
+        options: CloseOptions,
+    ) -> Result<()> {
         // One listener covers all phases, so that no signal is lost between them.
         let mut signal = pin!(stop_signal().map(|name| tracing::info!("{name} received, closing")));
         let cancelled = Arc::new(AtomicBool::new(false));

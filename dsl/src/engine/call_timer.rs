@@ -27,7 +27,7 @@ impl CallTimer {
 
     /// Records a call during which the clock advanced, if it is the new longest call.
     #[cold]
-    pub(super) fn record_call(&self, cx: &TaskContext, node: &str, start_ms: u64) {
+    fn record_call(&self, cx: &TaskContext, node: &str, start_ms: u64) {
         let took_ms = self.now_ms().saturating_sub(start_ms);
         // The duration of a processor's call includes the calls downstream, which end first. To report the innermost
         // slow call, a later call replaces the recorded one only if it took more than twice as long.
@@ -41,6 +41,30 @@ impl CallTimer {
         self.longest_ms.set(took_ms);
         self.location
             .replace(Some(format!("task {}, operator {node}, {input}", cx.task_id())));
+    }
+}
+
+/// Times one call until it is dropped. All copies of the generic `TaskContext::call` share this code.
+pub(super) struct TimedCall<'a> {
+    cx: &'a TaskContext,
+    node: &'a Arc<str>,
+    start_ms: u64,
+}
+
+impl<'a> TimedCall<'a> {
+    #[inline]
+    pub(super) fn start(cx: &'a TaskContext, node: &'a Arc<str>) -> Self {
+        let start_ms = cx.timer.now_ms();
+        Self { cx, node, start_ms }
+    }
+}
+
+impl Drop for TimedCall<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.cx.timer.now_ms() != self.start_ms {
+            self.cx.timer.record_call(self.cx, self.node, self.start_ms);
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The task context that operators use while processing a record.
 use std::{
+    any::Any,
     cell::Cell,
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
@@ -10,8 +11,12 @@ use millstream_state::{Headers, TaskState};
 
 use super::{
     BoxError, Collector, DropReason, DroppedRecords, ErrorsByTopic, ProcessError, ProcessErrorKind, TaskEnvironment,
-    call_timer::CallTimer, current_record::CurrentRecord, dropped::DropCounters, effects::Effects,
-    error_routing::ErrorRouting, punctuation::Punctuations,
+    call_timer::{CallTimer, TimedCall},
+    current_record::CurrentRecord,
+    dropped::DropCounters,
+    effects::Effects,
+    error_routing::ErrorRouting,
+    punctuation::Punctuations,
 };
 
 /// The task state that operators see during processing. It is updated once per record and never reads a clock.
@@ -203,14 +208,13 @@ impl TaskContext {
     /// Calls a user function and converts a panic into an operator error.
     #[inline]
     pub fn call<T>(&self, node: &Arc<str>, f: impl FnOnce() -> T) -> Result<T, Box<ProcessError>> {
-        let start_ms = self.timer.now_ms();
+        let _timing = TimedCall::start(self, node);
         // `AssertUnwindSafe` is acceptable, because `f` captures only the record (by shared reference) or the user's
         // `Fn`. That `Fn` may be called again after a panic. As in Java, the user must keep its state consistent.
-        let result = catch_unwind(AssertUnwindSafe(f));
-        if self.timer.now_ms() != start_ms {
-            self.timer.record_call(self, node, start_ms);
+        match catch_unwind(AssertUnwindSafe(f)) {
+            Ok(value) => Ok(value),
+            Err(payload) => Err(panicked(node, payload)),
         }
-        result.map_err(|payload| ProcessError::panicked(node, &*payload))
     }
     /// Calls a fallible user function and converts an error or panic into an operator error.
     #[inline]
@@ -222,4 +226,10 @@ impl TaskContext {
         self.call(node, f)?
             .map_err(|e| ProcessError::caused(ProcessErrorKind::UserFunction, node, e))
     }
+}
+
+/// Takes the payload by value, so that no copy of `call` contains the code that drops it.
+#[cold]
+fn panicked(node: &Arc<str>, payload: Box<dyn Any + Send>) -> Box<ProcessError> {
+    ProcessError::panicked(node, &*payload)
 }

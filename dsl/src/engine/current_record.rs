@@ -9,6 +9,7 @@ use std::{
 
 use millstream_state::{Headers, RecordContext, SourceRecord, UpdateContext};
 
+use super::poll::ForwardCause;
 use super::{ProcessError, RawRecord, TaskContext, error::Input};
 
 pub(super) struct CurrentRecord {
@@ -224,8 +225,10 @@ impl TaskContext {
 
     /// Runs `f` with `context` as the current record, to forward updates from a record cache.
     pub fn with_context<T>(&self, context: &RecordContext, f: impl FnOnce() -> T) -> T {
-        let position = (context.topic.clone(), context.partition, context.offset);
-        self.with_position(position, context.source.clone(), f)
+        let outer = self.enter_context(context);
+        let result = f();
+        self.return_to(outer);
+        result
     }
     /// Like [`with_context`](Self::with_context), for a record that leaves a buffer.
     pub(crate) fn with_buffered<T>(&self, context: &RecordContext, key: &[u8], f: impl FnOnce() -> T) -> T {
@@ -237,33 +240,64 @@ impl TaskContext {
     }
     /// Runs `f` for a time-triggered result. It has its own key and the task's partition, but no topic or offset.
     pub(crate) fn in_deferred_result<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
-        let position = (self.record.no_topic.clone(), self.task_partition(), -1);
-        self.with_position(position, self.record.key_only(key), f)
-    }
-    pub(crate) fn in_punctuation<T>(&self, f: impl FnOnce() -> T) -> T {
-        self.with_position((self.record.no_topic.clone(), -1, -1), None, f)
-    }
-    fn with_position<T>(
-        &self,
-        (topic, partition, offset): (Rc<str>, i32, i64),
-        source: Option<Rc<SourceRecord>>,
-        f: impl FnOnce() -> T,
-    ) -> T {
-        let saved_topic = self.record.topic.replace(topic);
-        let saved_partition = self.record.partition.replace(partition);
-        let saved_offset = self.record.offset.replace(offset);
-        let saved_source = self.record.source.replace(source);
-        let in_source_record = self.effects.in_source_record.replace(false);
-        let cause = self.poll.cause.replace(super::poll::ForwardCause::Deferred);
+        let outer = self.enter_result(Some(key));
         let result = f();
-        self.poll.cause.set(cause);
-        self.effects.in_source_record.set(in_source_record);
-        self.record.topic.replace(saved_topic);
-        self.record.partition.set(saved_partition);
-        self.record.offset.set(saved_offset);
-        self.record.source.replace(saved_source);
+        self.return_to(outer);
         result
     }
+    pub(crate) fn in_punctuation<T>(&self, f: impl FnOnce() -> T) -> T {
+        let outer = self.enter_result(None);
+        let result = f();
+        self.return_to(outer);
+        result
+    }
+
+    fn enter_context(&self, context: &RecordContext) -> Position {
+        self.set_position(Position {
+            topic: context.topic.clone(),
+            partition: context.partition,
+            offset: context.offset,
+            source: context.source.clone(),
+            in_source_record: false,
+            cause: ForwardCause::Deferred,
+        })
+    }
+    /// `key` is `None` in a punctuation.
+    fn enter_result(&self, key: Option<&[u8]>) -> Position {
+        self.set_position(Position {
+            topic: self.record.no_topic.clone(),
+            partition: key.map_or(-1, |_| self.task_partition()),
+            offset: -1,
+            source: key.and_then(|key| self.record.key_only(key)),
+            in_source_record: false,
+            cause: ForwardCause::Deferred,
+        })
+    }
+    /// Returns the previous position.
+    #[inline]
+    fn set_position(&self, position: Position) -> Position {
+        Position {
+            topic: self.record.topic.replace(position.topic),
+            partition: self.record.partition.replace(position.partition),
+            offset: self.record.offset.replace(position.offset),
+            source: self.record.source.replace(position.source),
+            in_source_record: self.effects.in_source_record.replace(position.in_source_record),
+            cause: self.poll.cause.replace(position.cause),
+        }
+    }
+    fn return_to(&self, outer: Position) {
+        self.set_position(outer);
+    }
+}
+
+/// The origin of what is being forwarded.
+struct Position {
+    topic: Rc<str>,
+    partition: i32,
+    offset: i64,
+    source: Option<Rc<SourceRecord>>,
+    in_source_record: bool,
+    cause: ForwardCause,
 }
 
 /// Copies `bytes` into `slot`, reusing its allocation.

@@ -102,7 +102,10 @@ pub(crate) fn factory(
 
 /// Wraps a stream operator as a type-erased edge.
 pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> AnyPort {
-    let port: StreamPort<K, V> = Rc::new(receiver);
+    any_port(Rc::new(receiver))
+}
+/// Compiled once for each pair of types, not for each operator.
+fn any_port<K: 'static, V: 'static>(port: StreamPort<K, V>) -> AnyPort {
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
@@ -117,7 +120,9 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
 }
 /// Wraps a table operator as a type-erased edge.
 pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + 'static) -> AnyPort {
-    let port: TablePort<K, V> = Rc::new(receiver);
+    any_table_port(Rc::new(receiver))
+}
+fn any_table_port<K: 'static, V: 'static>(port: TablePort<K, V>) -> AnyPort {
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
@@ -201,22 +206,16 @@ impl NodeScope<'_> {
     }
     /// Returns the downstream operators.
     pub fn children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
-        Ok(Children::new(
-            self.named_children()?.into_iter().map(|(_, p)| p).collect(),
-        ))
+        Ok(Children::new(self.downcast_children()?))
     }
     /// Returns the downstream operators with their names.
     pub fn named_children<K: 'static, V: 'static>(&self) -> Result<Vec<Named<StreamPort<K, V>>>, Box<ProcessError>> {
-        self.downcast_children::<StreamPort<K, V>>()
+        let names = self.children.iter().map(|(name, _)| name.clone());
+        Ok(names.zip(self.downcast_children()?).collect())
     }
     /// Returns the downstream operators.
     pub fn table_children<K: 'static, V: 'static>(&self) -> Result<TableChildren<K, V>, Box<ProcessError>> {
-        Ok(TableChildren::new(
-            self.downcast_children::<TablePort<K, V>>()?
-                .into_iter()
-                .map(|(_, p)| p)
-                .collect(),
-        ))
+        Ok(TableChildren::new(self.downcast_children()?))
     }
     /// Removes and returns the child that receives late records, if there is one.
     pub(crate) fn take_late<K: 'static, V: 'static>(&mut self) -> Option<Children<K, V>> {
@@ -224,18 +223,19 @@ impl NodeScope<'_> {
         let port = self.children.remove(index).1.edge.downcast_ref::<StreamPort<K, V>>()?;
         Some(Children::One(port.clone()))
     }
-    fn downcast_children<P: Clone + 'static>(&self) -> Result<Vec<Named<P>>, Box<ProcessError>> {
-        self.children
-            .iter()
-            .map(|(name, any)| match any.edge.downcast_ref::<P>() {
-                Some(port) => Ok((name.clone(), port.clone())),
-                None => Err(ProcessError::new(
-                    ProcessErrorKind::Other,
-                    self.name,
-                    format!("child {name} does not take {}", std::any::type_name::<P>()),
-                )),
-            })
-            .collect()
+    fn downcast_children<P: Clone + 'static>(&self) -> Result<Vec<P>, Box<ProcessError>> {
+        let mut ports = Vec::with_capacity(self.children.len());
+        for (name, any) in &self.children {
+            match any.edge.downcast_ref::<P>() {
+                Some(port) => ports.push(port.clone()),
+                None => return Err(self.wrong_child(name, std::any::type_name::<P>())),
+            }
+        }
+        Ok(ports)
+    }
+    fn wrong_child(&self, child: &str, port: &str) -> Box<ProcessError> {
+        let message = format!("child {child} does not take {port}");
+        ProcessError::new(ProcessErrorKind::Other, self.name, message)
     }
     /// Calls `f` once all operators exist, in topology order (`init` of processors).
     pub fn on_init(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {

@@ -111,18 +111,17 @@ pub(super) struct Wrapped<P> {
     pub(super) around: Rc<dyn Around>,
     pub(super) inner: P,
 }
-impl<P> Wrapped<P> {
-    fn run(
-        &self,
-        cx: &TaskContext,
-        record: &WrappedRecord<'_>,
-        process: &mut dyn FnMut() -> ProcessResult,
-    ) -> ProcessResult {
-        match cx.call(&self.name, || self.around.around(cx, record, process)) {
-            Ok(result) => result,
-            // The wrapper itself panicked; operator panics have already been caught.
-            Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
-        }
+fn run_around(
+    cx: &TaskContext,
+    name: &Arc<str>,
+    around: &dyn Around,
+    record: &WrappedRecord<'_>,
+    process: &mut dyn FnMut() -> ProcessResult,
+) -> ProcessResult {
+    match cx.call(name, || around.around(cx, record, process)) {
+        Ok(result) => result,
+        // The wrapper itself panicked; operator panics have already been caught.
+        Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
     }
 }
 impl<K: 'static, V: 'static> Receiver<K, V> for Wrapped<StreamPort<K, V>> {
@@ -134,7 +133,8 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Wrapped<StreamPort<K, V>> {
             timestamp: record.timestamp,
             headers: record.headers,
         };
-        self.run(cx, &wrapped_record, &mut || self.inner.receive(cx, record))
+        let process = &mut || self.inner.receive(cx, record);
+        run_around(cx, &self.name, &*self.around, &wrapped_record, process)
     }
 }
 impl<K: 'static, V: 'static> TableReceiver<K, V> for Wrapped<TablePort<K, V>> {
@@ -146,7 +146,8 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Wrapped<TablePort<K, V>> {
             timestamp: change.timestamp,
             headers: change.headers,
         };
-        self.run(cx, &wrapped_record, &mut || self.inner.receive_change(cx, change))
+        let process = &mut || self.inner.receive_change(cx, change);
+        run_around(cx, &self.name, &*self.around, &wrapped_record, process)
     }
     fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
         self.inner.receive_omitted(cx, tombstone)

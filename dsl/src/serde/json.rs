@@ -63,15 +63,25 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
         // Some editors and Windows programs write a byte order mark, which JSON does not allow.
         let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         // Validating UTF-8 once for the whole text is faster than once for each string.
-        let value = match std::str::from_utf8(text) {
-            Ok(text) => serde_json::from_str(text),
-            Err(_) => serde_json::from_slice(text),
+        let error = match std::str::from_utf8(text).map(serde_json::from_str) {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(error)) => error,
+            // Invalid UTF-8 is accepted in byte strings and in fields that the type ignores.
+            Err(_) => match json_error::read_tracked(text) {
+                Ok(value) => return Ok(value),
+                Err(failure) => failure.error,
+            },
         };
-        value.map_err(|error| json_error::deserialize_error::<T>(text, &error))
+        let locate = &|text: &[u8]| json_error::read_tracked::<T>(text).err();
+        Err(json_error::deserialize_error(text, &error, locate))
     }
     /// Parses the text as JSON. If that fails, treats the text as a string, so that users can omit the quotes.
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
         let parsed_as_json = self.deserialize(text.as_bytes());
-        parsed_as_json.or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
+        parsed_as_json.or_else(|error| self.deserialize(quoted(text).as_bytes()).map_err(|_| error))
     }
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }

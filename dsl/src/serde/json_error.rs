@@ -2,7 +2,7 @@
 //! payload. The converted messages quote only field names and type names, which come from the program.
 use serde::de::DeserializeOwned;
 use serde_json::{Value, error::Category};
-use serde_path_to_error::Segment;
+use serde_path_to_error::{Path, Segment, Track};
 
 use super::{
     SerdeError,
@@ -47,9 +47,33 @@ pub(super) fn serialize_error(error: &serde_json::Error) -> SerdeError {
     })
 }
 
-/// Converts an error from deserializing `text` as `T`.
+/// Why a document is not of a type, and the path to the value at which reading failed.
+pub(super) struct Failure {
+    pub(super) error: serde_json::Error,
+    path: Path,
+}
+
+/// Reads a document again as the user's type. Only this depends on the type, so the rest of this file is compiled once.
+type Locate<'a> = &'a dyn Fn(&[u8]) -> Option<Failure>;
+
+/// Deserializes slowly, but keeps track of the path. Each kind of deserializer compiles the visitors of `T` once more,
+/// so every uncommon case uses this one.
 #[cold]
-pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error) -> SerdeError {
+pub(super) fn read_tracked<T: DeserializeOwned>(text: &[u8]) -> Result<T, Failure> {
+    let (mut reader, mut track) = (serde_json::Deserializer::from_slice(text), Track::new());
+    let read = T::deserialize(serde_path_to_error::Deserializer::new(&mut reader, &mut track));
+    let read = read.and_then(|value| reader.end().map(|()| value));
+    read.map_err(|error| failure(error, track))
+}
+
+fn failure(error: serde_json::Error, track: Track) -> Failure {
+    let path = track.path();
+    Failure { error, path }
+}
+
+/// Converts an error from deserializing `text`.
+#[cold]
+pub(super) fn deserialize_error(text: &[u8], error: &serde_json::Error, locate: Locate<'_>) -> SerdeError {
     if text.is_empty() {
         return SerdeError::new("empty, where JSON is expected");
     }
@@ -58,7 +82,7 @@ pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_
         Category::Syntax | Category::Io => format!("no JSON, {location}"),
         Category::Eof => format!("JSON that ends too early, {location}"),
         Category::Data => {
-            let field = failing_field_path::<T>(text)
+            let field = failing_field_path(text, locate)
                 .map(|name| format!(" in `{name}`"))
                 .unwrap_or_default();
             let message = error.to_string();
@@ -87,10 +111,9 @@ pub(super) fn describe_mismatch(text: &str) -> Option<String> {
 }
 
 /// Returns the path of the failing field, such as `lines[2].price`. Map keys are payload and appear as `*`.
-fn failing_field_path<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
-    let mut reader = serde_json::Deserializer::from_slice(text);
-    let error = serde_path_to_error::deserialize::<_, T>(&mut reader).err()?;
-    let path: Vec<&Segment> = error.path().iter().collect();
+fn failing_field_path(text: &[u8], locate: Locate<'_>) -> Option<String> {
+    let failure = locate(text)?;
+    let path: Vec<&Segment> = failure.path.iter().collect();
     let mut name = String::new();
     for (depth, segment) in path.iter().enumerate() {
         match segment {
@@ -99,7 +122,7 @@ fn failing_field_path<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
                 if !name.is_empty() {
                     name.push('.');
                 }
-                name.push_str(if is_field::<T>(text, path.get(..depth)?, key)? {
+                name.push_str(if is_field(text, path.get(..depth)?, key, locate)? {
                     key
                 } else {
                     "*"
@@ -116,7 +139,7 @@ fn failing_field_path<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
 ///
 /// The error path does not distinguish the two, so this renames the entry and deserializes again. If the entry was a
 /// struct field, deserialization now succeeds or reports a missing field. If it was a map entry, it fails as before.
-fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -> Option<bool> {
+fn is_field(text: &[u8], parents: &[&Segment], key: &str, locate: Locate<'_>) -> Option<bool> {
     let mut whole: Value = serde_json::from_slice(text).ok()?;
     let mut node = &mut whole;
     for parent in parents {
@@ -131,13 +154,12 @@ fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -
     // Remove the other entries, so that none of them fails first.
     object.clear();
     object.insert(UNKNOWN_KEY.to_owned(), value);
-    Some(match serde_path_to_error::deserialize::<_, T>(whole) {
-        Ok(_) => true,
+    Some(match locate(whole.to_string().as_bytes()) {
+        None => true,
         // Only a missing field in this object proves that it is a struct. Any other error may come from a map entry, or
         // from an earlier part of the document.
-        Err(error) => {
-            error.path().iter().count() == parents.len()
-                && error.inner().to_string().starts_with(FIELD_NAME_PREFIXES[0])
+        Some(Failure { error, path }) => {
+            path.iter().count() == parents.len() && error.to_string().starts_with(FIELD_NAME_PREFIXES[0])
         }
     })
 }
@@ -205,6 +227,24 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn invalid_utf8_is_an_error_only_where_it_is_read_as_text() {
+        let read = |text: &[u8]| json::<Parcel>().deserialize(text).map_err(|error| error.to_string());
+        assert!(read(b"{\"town\": \"Ulm\", \"items\": [], \"note\": \"\xff\"}").is_ok());
+        assert!(read(b"{\"town\": \"\xff\", \"items\": []}").is_err_and(|error| error.starts_with("no JSON")));
+        assert!(read(b"{\"town\": \"Ulm\", \"items\": []} \xff").is_err_and(|error| error.starts_with("no JSON")));
+    }
+
+    #[test]
+    fn text_may_omit_the_quotes_of_a_string() {
+        assert_eq!(json::<Kind>().parse_text("Box").ok(), Some(Kind::Box));
+        assert_eq!(
+            json::<String>().parse_text("a \"b\" \\").ok().as_deref(),
+            Some("a \"b\" \\")
+        );
+        assert!(json::<i64>().parse_text("seven").is_err());
     }
 
     #[test]

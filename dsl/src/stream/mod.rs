@@ -8,6 +8,7 @@ mod low_level;
 mod max_ahead;
 mod on_error;
 mod options;
+mod output;
 mod repartition;
 mod sink;
 mod source;

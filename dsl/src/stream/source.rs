@@ -1,5 +1,6 @@
 //! Source nodes, which deserialize each key and value once.
 use std::{
+    any::Any,
     cell::{Cell, RefCell},
     rc::Rc,
     sync::Arc,
@@ -12,39 +13,40 @@ use crate::{
         Children, DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Record,
         SourceFactory, SourcePort, TaskContext, Upcoming,
     },
-    serde::{SerdeContext, SharedSerde, read_at, write_key},
+    serde::{Serde, SerdeContext, SerdeError, SharedSerde, read_at, write_key},
 };
 
 use super::timestamps::{ExtractInput, TimestampExtractor};
 
 struct Source<K, V> {
-    name: Arc<str>,
+    node: SourceNode,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     extractor: TimestampExtractor<K, V>,
     children: Children<K, V>,
-    forwards_key_bytes: bool,
     /// The last record's key and value, kept to reuse their allocations.
     spare_record: Cell<Option<Box<DecodedRecord<K, V>>>>,
+}
+
+/// The part of a source that does not depend on its types, so that applications do not compile it again.
+struct SourceNode {
+    name: Arc<str>,
+    forwards_key_bytes: bool,
     /// Records that were decoded before processing, at most one per topic.
-    predecoded: RefCell<Vec<PredecodedRecord<K, V>>>,
+    predecoded: RefCell<Vec<PredecodedRecord>>,
 }
 
 struct DecodedRecord<K, V> {
     key: Option<K>,
     value: Option<V>,
 }
-impl<K, V> Default for DecodedRecord<K, V> {
-    fn default() -> Self {
-        Self { key: None, value: None }
-    }
-}
 
 /// A record that was decoded for a custom extractor, kept so that processing need not decode it again.
-struct PredecodedRecord<K, V> {
+struct PredecodedRecord {
     topic: String,
     id: RecordId,
-    pair: Option<Box<DecodedRecord<K, V>>>,
+    /// A `DecodedRecord`.
+    pair: Option<Box<dyn Any>>,
 }
 
 /// Identifies a fetched record. A recreated topic repeats offsets, so the offset is not enough. `key` and `value`
@@ -68,27 +70,10 @@ impl RecordId {
     }
 }
 
-impl<K, V> Source<K, V> {
-    /// Decodes a record, reusing the previous one's allocations if they are free.
-    fn decode(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Result<Box<DecodedRecord<K, V>>, Box<ProcessError>> {
-        let headers = Headers::new();
-        raw.headers.read_into(&headers);
-        self.decode_with(cx, raw, &headers)
-    }
-    fn decode_with(
-        &self,
-        cx: &TaskContext,
-        raw: &RawRecord<'_>,
-        headers: &Headers,
-    ) -> Result<Box<DecodedRecord<K, V>>, Box<ProcessError>> {
-        let mut pair = self.spare_record.take().unwrap_or_default();
-        cx.call(&self.name, || self.read(raw, headers, &mut pair))??;
-        Ok(pair)
-    }
-
+impl SourceNode {
     /// Keeps a decoded record until it is processed. One record is kept per topic, because the task extracts the
     /// timestamp of each topic's next record before it chooses which record to process.
-    fn keep_predecoded(&self, raw: &RawRecord<'_>, pair: Box<DecodedRecord<K, V>>) {
+    fn keep_predecoded(&self, raw: &RawRecord<'_>, pair: Box<dyn Any>) {
         let (topic, id, pair) = (raw.topic.unwrap_or_default(), RecordId::of(raw), Some(pair));
         let mut predecoded = self.predecoded.borrow_mut();
         match predecoded.iter_mut().find(|record| record.topic == topic) {
@@ -100,13 +85,7 @@ impl<K, V> Source<K, V> {
             }),
         }
     }
-    #[inline]
-    fn take_predecoded(&self, raw: &RawRecord<'_>) -> Option<Box<DecodedRecord<K, V>>> {
-        let is_empty = self.predecoded.borrow().is_empty();
-        if is_empty { None } else { self.find_predecoded(raw) }
-    }
-    #[inline(never)]
-    fn find_predecoded(&self, raw: &RawRecord<'_>) -> Option<Box<DecodedRecord<K, V>>> {
+    fn find_predecoded(&self, raw: &RawRecord<'_>) -> Option<Box<dyn Any>> {
         let mut predecoded = self.predecoded.borrow_mut();
         let topic = raw.topic.unwrap_or_default();
         let predecoded = predecoded.iter_mut().find(|record| record.topic == topic)?;
@@ -121,8 +100,13 @@ impl<K, V> Source<K, V> {
 
     /// Drops a record with a negative time. In an exact topology, the handler decides if a function has returned it.
     #[cold]
-    fn invalid_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
-        let is_custom = matches!(self.extractor, TimestampExtractor::Custom(_));
+    fn invalid_timestamp(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        headers: &Headers,
+        is_custom: bool,
+    ) -> ProcessResult {
         if is_custom && cx.exact_rules.is_exact && cx.restore_time_limit.get().is_none() {
             let message = "the event time is negative; correct the producer or the extractor, or add \
                            `.on_error(LogAndContinue)` to the Consumed of the topic";
@@ -139,22 +123,66 @@ impl<K, V> Source<K, V> {
         Ok(())
     }
 
-    fn read(
-        &self,
-        raw: &RawRecord<'_>,
-        headers: &Headers,
-        pair: &mut DecodedRecord<K, V>,
-    ) -> Result<(), Box<ProcessError>> {
-        let topic = raw.topic.unwrap_or_default();
-        let fail = |what: &str, error: crate::serde::SerdeError| {
-            let mut error = ProcessError::caused(ProcessErrorKind::Deserialization, &self.name, error);
-            error.message = format!("{what}: {}", error.message);
-            error
+    #[cold]
+    fn unreadable(&self, what: &str, error: SerdeError) -> Box<ProcessError> {
+        let mut error = ProcessError::caused(ProcessErrorKind::Deserialization, &self.name, error);
+        error.message = format!("{what}: {}", error.message);
+        error
+    }
+
+    #[cold]
+    fn negative_timestamp(&self, raw: &RawRecord<'_>, detail: &str) -> Box<ProcessError> {
+        let message = format!("offset {} has the timestamp {}{detail}", raw.offset, raw.timestamp);
+        ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message)
+    }
+}
+
+fn headers_of(raw: &RawRecord<'_>) -> Headers {
+    let headers = Headers::new();
+    raw.headers.read_into(&headers);
+    headers
+}
+
+fn reencoded_key<K>(cx: &TaskContext, node: &Arc<str>, serde: &dyn Serde<K>, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+    if serde.has_unique_encoding() {
+        return None;
+    }
+    let (headers, mut key, mut bytes) = (headers_of(raw), None, Vec::new());
+    let context = SerdeContext::key(raw.topic.unwrap_or_default(), &headers);
+    let reencode = || {
+        read_at(serde, raw.key, &context, &mut key).ok()?;
+        write_key(serde, key.as_ref()?, &mut bytes).ok()
+    };
+    cx.call(node, reencode).ok()??.then_some(bytes)
+}
+
+type Decoded<K, V> = Result<Box<DecodedRecord<K, V>>, Box<ProcessError>>;
+
+impl<K: 'static, V: 'static> Source<K, V> {
+    /// Decodes a record, reusing the previous one's allocations if they are free.
+    fn decode(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> Decoded<K, V> {
+        let mut pair = match self.spare_record.take() {
+            Some(pair) => pair,
+            None => Box::new(DecodedRecord { key: None, value: None }),
         };
-        let context = SerdeContext::key(topic, headers);
-        read_at(&*self.key, raw.key, &context, &mut pair.key).map_err(|e| fail("key", e))?;
-        let context = SerdeContext::value(topic, headers);
-        read_at(&*self.value, raw.value, &context, &mut pair.value).map_err(|e| fail("value", e))
+        let topic = raw.topic.unwrap_or_default();
+        let read = || {
+            if let Err(error) = read_at(&*self.key, raw.key, &SerdeContext::key(topic, headers), &mut pair.key) {
+                return Err(self.node.unreadable("key", error));
+            }
+            let context = SerdeContext::value(topic, headers);
+            read_at(&*self.value, raw.value, &context, &mut pair.value).map_err(|e| self.node.unreadable("value", e))
+        };
+        cx.call(&self.node.name, read)??;
+        Ok(pair)
+    }
+
+    #[inline]
+    fn take_predecoded(&self, raw: &RawRecord<'_>) -> Option<Box<DecodedRecord<K, V>>> {
+        if self.node.predecoded.borrow().is_empty() {
+            return None;
+        }
+        self.node.find_predecoded(raw)?.downcast().ok()
     }
 }
 
@@ -165,88 +193,83 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
         raw: &RawRecord<'_>,
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
-        let invalid = |message: String| ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
         match &self.extractor {
             TimestampExtractor::Record if raw.timestamp < 0 => {
                 // As in Kafka Streams, a deserialization error takes precedence. `process` passes it to the handler.
-                if self.decode(cx, raw).is_err() {
+                if self.decode(cx, raw, &headers_of(raw)).is_err() {
                     return Ok(-1);
                 }
-                let message = format!("offset {} has the timestamp {}", raw.offset, raw.timestamp);
-                Err(invalid(message))
+                Err(self.node.negative_timestamp(raw, ""))
             }
             TimestampExtractor::PartitionTime if raw.timestamp < 0 => {
                 if partition_time >= 0 {
                     return Ok(partition_time);
                 }
-                Err(invalid(format!(
-                    "offset {} has the timestamp {}, and there is no earlier valid timestamp",
-                    raw.offset, raw.timestamp
-                )))
+                Err(self
+                    .node
+                    .negative_timestamp(raw, ", and there is no earlier valid timestamp"))
             }
             TimestampExtractor::Record | TimestampExtractor::LogAndSkip | TimestampExtractor::PartitionTime => {
                 Ok(raw.timestamp)
             }
             TimestampExtractor::WallClock => Ok(cx.wall_clock_ms()),
-            TimestampExtractor::Custom(f) => match self.decode(cx, raw) {
-                Err(_) => Ok(-1),
-                Ok(pair) => {
-                    let (Some(key), Some(value)) = (&pair.key, &pair.value) else {
-                        return Ok(-1);
-                    };
-                    let input = ExtractInput {
-                        key,
-                        value,
-                        timestamp: raw.timestamp,
-                        partition_time,
-                    };
-                    let extracted = cx.call(&self.name, || f(input));
-                    self.keep_predecoded(raw, pair);
-                    extracted
-                }
-            },
+            TimestampExtractor::Custom(f) => {
+                let Ok(pair) = self.decode(cx, raw, &headers_of(raw)) else {
+                    return Ok(-1);
+                };
+                let (Some(key), Some(value)) = (&pair.key, &pair.value) else {
+                    return Ok(-1);
+                };
+                let input = ExtractInput {
+                    key,
+                    value,
+                    timestamp: raw.timestamp,
+                    partition_time,
+                };
+                let extracted = cx.call(&self.node.name, || f(input));
+                self.node.keep_predecoded(raw, pair);
+                extracted
+            }
         }
     }
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.forwards_key_bytes && self.children.expect(next)
+        self.node.forwards_key_bytes && self.children.expect(next)
     }
 
     fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
-        if self.key.has_unique_encoding() {
-            return None;
-        }
-        let (headers, mut key, mut bytes) = (Headers::new(), None, Vec::new());
-        raw.headers.read_into(&headers);
-        let context = SerdeContext::key(raw.topic.unwrap_or_default(), &headers);
-        let reencode = || {
-            read_at(&*self.key, raw.key, &context, &mut key).ok()?;
-            write_key(&*self.key, key.as_ref()?, &mut bytes).ok()
-        };
-        cx.call(&self.name, reencode).ok()??.then_some(bytes)
+        reencoded_key(cx, &self.node.name, &*self.key, raw)
     }
 
     fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
-        let decoded = self.take_predecoded(raw).map_or_else(|| self.decode(cx, raw), Ok);
-        decoded.map(|pair| self.keep_predecoded(raw, pair)).is_ok()
+        let pair = match self.node.find_predecoded(raw) {
+            Some(pair) => pair,
+            None => match self.decode(cx, raw, &headers_of(raw)) {
+                Ok(pair) => pair,
+                Err(_) => return false,
+            },
+        };
+        self.node.keep_predecoded(raw, pair);
+        true
     }
 
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        let pair = match self
-            .take_predecoded(raw)
-            .map_or_else(|| self.decode_with(cx, raw, headers), Ok)
-        {
-            Ok(pair) => pair,
-            Err(error) => return cx.deserialization_failed(error, raw, headers),
+        let pair = match self.take_predecoded(raw) {
+            Some(pair) => pair,
+            None => match self.decode(cx, raw, headers) {
+                Ok(pair) => pair,
+                Err(error) => return cx.deserialization_failed(error, raw, headers),
+            },
         };
         let (Some(key), Some(value)) = (&pair.key, &pair.value) else {
-            return cx.deserialization_failed(self.nothing_decoded_error(), raw, headers);
+            return cx.deserialization_failed(self.node.nothing_decoded_error(), raw, headers);
         };
         if timestamp < 0 {
-            return self.invalid_timestamp(cx, raw, headers);
+            let is_custom = matches!(self.extractor, TimestampExtractor::Custom(_));
+            return self.node.invalid_timestamp(cx, raw, headers, is_custom);
         }
         if timestamp - crate::engine::warnings::MIN_JUMP_MS > cx.stream_time() {
-            cx.note_jump(&self.name, timestamp, raw.timestamp);
+            cx.note_jump(&self.node.name, timestamp, raw.timestamp);
         }
         cx.advance_stream_time(timestamp);
         let record = Record {
@@ -254,7 +277,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             value,
             timestamp,
             headers,
-            key_bytes: raw.key.filter(|_| self.forwards_key_bytes),
+            key_bytes: if self.node.forwards_key_bytes { raw.key } else { None },
             is_copy: false,
         };
         let result = self.children.forward(cx, record);
@@ -287,14 +310,16 @@ fn new_source<K: 'static, V: 'static>(
 ) -> Arc<dyn SourceFactory> {
     Arc::new(move |scope: &mut NodeScope<'_>| {
         let source: Rc<dyn SourcePort> = Rc::new(Source {
-            name: scope.name().clone(),
+            node: SourceNode {
+                name: scope.name().clone(),
+                forwards_key_bytes: forwards_key_bytes && scope.context().passes_key_bytes(&key),
+                predecoded: RefCell::default(),
+            },
             key: key.clone(),
             value: value.clone(),
             extractor: extractor.clone(),
             children: scope.source_children()?,
-            forwards_key_bytes: forwards_key_bytes && scope.context().passes_key_bytes(&key),
             spare_record: Cell::default(),
-            predecoded: RefCell::default(),
         });
         Ok(source)
     })

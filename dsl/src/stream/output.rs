@@ -1,0 +1,254 @@
+//! Serializes a sink's records into reused buffers, and passes them to the collector.
+//!
+//! Nothing here depends on the types of a record, so an application does not compile it again for each sink.
+use std::{
+    cell::{Ref, RefCell},
+    sync::Arc,
+};
+
+use millstream_state::Headers;
+
+use crate::{
+    engine::{
+        BoxError, CollectorError, DropReason, HandlerState, NodeScope, OutgoingRecord, ProcessError, ProcessErrorKind,
+        ProcessResult, SinkIndex, SinkTopic, TaskContext,
+    },
+    serde::{SerdeContext, SerdeError},
+};
+
+/// The key and value of a record, with the serdes and functions of its sink.
+pub(super) trait Content {
+    /// Serializes the key or the value, as `context` says. Returns false if it is null.
+    fn write(&self, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<bool, SerdeError>;
+    /// Returns the JSON of the value, if it has just come from a store.
+    fn stored_json<'a>(&self, cx: &'a TaskContext) -> Option<Ref<'a, Vec<u8>>>;
+    /// See `Serde::partition_bytes`.
+    fn partition_bytes<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]>;
+    /// Returns whether `bytes` are an encoding of the key, or `None` if the serde fails.
+    fn has_key(&self, bytes: &[u8], context: &SerdeContext<'_>) -> Option<bool>;
+    /// Calls the topic name extractor, if the sink has one.
+    fn topic(&self, cx: &TaskContext, timestamp: i64, headers: &Headers) -> Option<Result<String, BoxError>>;
+    /// Calls the partitioner, if the sink has one.
+    fn partitions(&self, topic: &str, count: i32) -> Option<Vec<i32>>;
+}
+
+/// The options of a sink that do not depend on its types.
+pub(super) struct Shape {
+    pub(super) reuse_key_bytes: bool,
+    pub(super) has_unique_keys: bool,
+    pub(super) has_topic_fn: bool,
+    pub(super) has_partitioner: bool,
+}
+
+pub(super) struct Output {
+    name: Arc<str>,
+    index: Option<SinkIndex>,
+    /// The name of a fixed topic as the topology gives it, for the partitioner and for errors.
+    given_topic: Arc<str>,
+    /// The full name of a fixed topic.
+    topic: Arc<str>,
+    reuse_key_bytes: bool,
+    has_topic_fn: bool,
+    has_partitioner: bool,
+    /// Whether the partition is chosen by hashing the key bytes of the input record, instead of the bytes that this
+    /// sink writes. Earlier releases partitioned in that way; see `topology/changes/input_partitioning.rs`.
+    by_input_key: bool,
+    /// The headers of requests, which would make the record a request for the next application.
+    private_headers: Vec<&'static str>,
+    key_buffer: RefCell<Vec<u8>>,
+    value_buffer: RefCell<Vec<u8>>,
+}
+
+impl Output {
+    pub(super) fn new(scope: &NodeScope<'_>, topic: &Arc<str>, shape: Shape) -> Self {
+        let by_input_key = scope.by_input_key.contains(topic);
+        let has_input_keys = scope.context().keeps_input_keys;
+        let private_headers = scope.context().requests.plan.private_headers.get(scope.name());
+        Self {
+            name: scope.name().clone(),
+            index: scope.sink(),
+            given_topic: topic.clone(),
+            topic: scope.sink_topic.as_ref().unwrap_or(topic).clone(),
+            reuse_key_bytes: shape.reuse_key_bytes && (shape.has_unique_keys || (by_input_key && has_input_keys)),
+            has_topic_fn: shape.has_topic_fn,
+            has_partitioner: shape.has_partitioner,
+            by_input_key: by_input_key && !has_input_keys,
+            private_headers: private_headers.cloned().unwrap_or_default(),
+            key_buffer: RefCell::default(),
+            value_buffer: RefCell::default(),
+        }
+    }
+
+    pub(super) fn write(
+        &self,
+        cx: &TaskContext,
+        content: &dyn Content,
+        key_bytes: Option<&[u8]>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        // Serdes may add headers, which other operators must not see.
+        let headers = &headers.clone();
+        let dynamic_topic = match self.has_topic_fn {
+            true => self.choose_topic(cx, content, timestamp, headers)?,
+            false => None,
+        };
+        self.private_headers.iter().for_each(|name| headers.remove(name));
+        let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);
+        let input_key = self
+            .by_input_key
+            .then(|| self.input_key(cx, content, headers))
+            .flatten();
+        let mut key_buffer = self.key_buffer.borrow_mut();
+        let mut value_buffer = self.value_buffer.borrow_mut();
+        let key = match key_bytes {
+            Some(bytes) if self.reuse_key_bytes => Some(bytes),
+            _ => match self.serialize(cx, content, &SerdeContext::key(topic, headers), &mut key_buffer) {
+                Ok(has_bytes) => has_bytes.then_some(key_buffer.as_slice()),
+                Err(error) => return self.serialization_failed(cx, "key", error, timestamp, headers),
+            },
+        };
+        let json = content.stored_json(cx);
+        let value = match &json {
+            Some(bytes) => Some(bytes.as_slice()),
+            None => match self.serialize(cx, content, &SerdeContext::value(topic, headers), &mut value_buffer) {
+                Ok(has_bytes) => has_bytes.then_some(value_buffer.as_slice()),
+                Err(error) => return self.serialization_failed(cx, "value", error, timestamp, headers),
+            },
+        };
+        let (topic, name) = match (&dynamic_topic, self.index) {
+            (Some(topic), _) if topic.is_empty() => {
+                let message = "the topic that was chosen for the record has no name";
+                return Err(ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, message).in_sink());
+            }
+            (Some(topic), _) => (SinkTopic::Dynamic(topic), topic.as_str()),
+            (None, Some(index)) => (SinkTopic::Static(index), &*self.given_topic),
+            (None, None) => {
+                return Err(ProcessError::new(
+                    ProcessErrorKind::Other,
+                    &self.name,
+                    "the sink has no topic",
+                ));
+            }
+        };
+        let key_to_hash = input_key.as_deref().or(key);
+        let record = OutgoingRecord {
+            topic,
+            partition: None,
+            partition_key: key_to_hash.map(|key| content.partition_bytes(key).unwrap_or(key)),
+            key,
+            value,
+            timestamp,
+            headers,
+        };
+        match self.has_partitioner {
+            true => self.send_partitioned(cx, content, name, &record),
+            false => self.send(cx, name, record),
+        }
+    }
+
+    fn choose_topic(
+        &self,
+        cx: &TaskContext,
+        content: &dyn Content,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> Result<Option<String>, Box<ProcessError>> {
+        let topic = cx.try_call(&self.name, || content.topic(cx, timestamp, headers).transpose());
+        let topic = topic.map_err(ProcessError::in_sink)?;
+        if let Some(topic) = &topic {
+            cx.exact_rules.check_dynamic_topic(&self.name, topic)?;
+        }
+        Ok(topic)
+    }
+
+    /// Returns the bytes that the key had in the source record, unless an operator has changed it.
+    #[cold]
+    fn input_key(&self, cx: &TaskContext, content: &dyn Content, headers: &Headers) -> Option<Vec<u8>> {
+        let (bytes, topic) = (cx.source_key()?, cx.topic()?);
+        let is_unchanged = || content.has_key(&bytes, &SerdeContext::key(&topic, headers));
+        cx.call(&self.name, is_unchanged).ok()??.then_some(bytes)
+    }
+
+    /// Serializes the key or value into `buffer`. Returns false if it is null. A panic in the serde becomes an error.
+    #[inline]
+    fn serialize(
+        &self,
+        cx: &TaskContext,
+        content: &dyn Content,
+        context: &SerdeContext<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<bool, Box<ProcessError>> {
+        cx.call(&self.name, || content.write(context, buffer))?
+            .map_err(|error| ProcessError::caused(ProcessErrorKind::Serialization, &self.name, error))
+    }
+
+    #[cold]
+    fn serialization_failed(
+        &self,
+        cx: &TaskContext,
+        what: &str,
+        mut error: Box<ProcessError>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        error.message = format!("{what} for topic {}: {}", self.given_topic, error.message);
+        let cause = error.source.as_ref().and_then(|e| e.downcast_ref::<SerdeError>());
+        if cause.is_some_and(SerdeError::is_wrong_type) {
+            return Err(error.in_sink());
+        }
+        // If the dead letter cannot be sent, that is a separate error, which stops the task.
+        cx.production_failed(error.in_sink(), timestamp, headers)
+    }
+
+    fn send_partitioned(
+        &self,
+        cx: &TaskContext,
+        content: &dyn Content,
+        topic: &str,
+        record: &OutgoingRecord<'_>,
+    ) -> ProcessResult {
+        let count = match cx.collector().partition_count(record.topic) {
+            Ok(count) => count,
+            Err(error) => return self.handle_produce_error(cx, topic, error, record.timestamp, record.headers),
+        };
+        let chosen = cx.call(&self.name, || content.partitions(topic, count));
+        let send_to = |partition| self.send(cx, topic, OutgoingRecord { partition, ..*record });
+        match chosen.map_err(ProcessError::in_sink)? {
+            None => send_to(None),
+            Some(partitions) if partitions.is_empty() => {
+                cx.count_dropped_as(DropReason::NoPartition);
+                Ok(())
+            }
+            Some(partitions) => partitions.into_iter().map(Some).try_for_each(send_to),
+        }
+    }
+
+    #[inline]
+    fn send(&self, cx: &TaskContext, topic: &str, record: OutgoingRecord<'_>) -> ProcessResult {
+        let (timestamp, headers) = (record.timestamp, record.headers);
+        let sent = cx.collector().send(record);
+        sent.map(|()| cx.effects.record_effect())
+            .or_else(|error| self.handle_produce_error(cx, topic, error, timestamp, headers))
+    }
+
+    /// If only this record was rejected, calls the production exception handler. Any other error stops the task.
+    #[cold]
+    fn handle_produce_error(
+        &self,
+        cx: &TaskContext,
+        topic: &str,
+        error: CollectorError,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        let (error, is_rejection) = error.into_parts();
+        let mut error = ProcessError::caused(ProcessErrorKind::Production, &self.name, error);
+        error.message = format!("record for topic {topic}: {}", error.message);
+        error.handler_state = HandlerState::Handled;
+        if is_rejection {
+            return cx.production_failed(error, timestamp, headers);
+        }
+        Err(error)
+    }
+}
