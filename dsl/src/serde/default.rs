@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde, OptionSerde, SharedSerde, StringSerde, UnitSerde,
-    registry::{downcast_serde, find_registered_serde, serde_for},
+    registry::{find_registered_serde, serde_for},
     scalar::ScalarSerde,
 };
 
@@ -60,7 +60,7 @@ macro_rules! defaults {
             }
         })*
 
-        fn $find(wanted: TypeId) -> Option<Box<dyn Any>> {
+        pub(crate) fn $find(wanted: TypeId) -> Option<Box<dyn Any>> {
             let all: &[fn(TypeId) -> _] = &[$(serde_for::<$type>),*];
             all.iter().find_map(|find| find(wanted))
         }
@@ -101,14 +101,8 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
     }
 }
 
-/// Returns the default serde of `T`, if `T` is in the second list above or was registered by `json_serde!`. This is for
+/// Returns the `SharedSerde` of a type that is in the second list above or was registered by `json_serde!`. This is for
 /// callers that have no `T: DefaultSerde` bound, for example for the result type of `map`.
-pub(crate) fn default_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
-    let wanted = TypeId::of::<T>();
-    downcast_serde(find_standard_serde(wanted).or_else(|| find_registered_serde(wanted)))
-}
-
-/// Like [`default_serde_of`], for the primitive types that use `ScalarSerde`, such as `bool` and `u64`.
-pub(crate) fn scalar_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
-    downcast_serde(find_scalar_serde(TypeId::of::<T>()))
+pub(crate) fn find_default_serde(wanted: TypeId) -> Option<Box<dyn Any>> {
+    find_standard_serde(wanted).or_else(|| find_registered_serde(wanted))
 }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use millstream_state::Headers;
 
 pub use default::DefaultSerde;
-pub(crate) use default::{default_serde_of, scalar_serde_of};
+pub(crate) use default::{find_default_serde, find_scalar_serde};
 pub(crate) use erased::KeyBytes;
 #[doc(hidden)]
 pub use erased::{AnyTypeSerde, TopicSerdes};

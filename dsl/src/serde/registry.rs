@@ -6,7 +6,7 @@ use std::any::{Any, TypeId};
 
 pub use inventory::submit;
 
-use super::{DefaultSerde, SharedSerde};
+use super::DefaultSerde;
 
 /// Makes JSON the default serde of your types in every topology: in sources, sinks, repartition topics and stores.
 ///
@@ -66,8 +66,4 @@ pub(super) fn find_registered_serde(wanted: TypeId) -> Option<Box<dyn Any>> {
     inventory::iter::<Registered>
         .into_iter()
         .find_map(|entry| entry.0(wanted))
-}
-
-pub(super) fn downcast_serde<T: 'static>(serde: Option<Box<dyn Any>>) -> Option<SharedSerde<T>> {
-    serde?.downcast::<SharedSerde<T>>().ok().map(|serde| *serde)
 }

@@ -190,7 +190,7 @@ impl Builder {
     }
     /// Returns whether `build` would find a serde for `T`.
     pub(crate) fn has_serde<T: 'static>(&self) -> bool {
-        self.serdes.get_at_build::<T>().is_some()
+        self.serdes.find_at_build(std::any::TypeId::of::<T>()).is_some()
     }
     /// Registers the serde used for `T` where none is given or inherited. Replaces the default of the type.
     pub(crate) fn set_default_serde<T: 'static>(&mut self, serde: SharedSerde<T>) {

@@ -2,23 +2,27 @@
 use std::{
     any::{Any, TypeId, type_name},
     collections::HashMap,
+    rc::Rc,
     sync::{Arc, OnceLock},
 };
 
 use super::{CallSite, Violation, ViolationKind};
 use crate::serde::{
-    DefaultSerde, OptionSerde, Serde, SerdeContext, SerdeError, SharedSerde, default_serde_of, scalar_serde_of,
+    DefaultSerde, OptionSerde, Serde, SerdeContext, SerdeError, SharedSerde, find_default_serde, find_scalar_serde,
 };
+
+/// A `SharedSerde<T>`. Lookups do not know `T`, so that an application does not compile them for each of its types.
+type AnySerde = Rc<dyn Any>;
 
 /// The known serdes by type, and those still unresolved.
 #[derive(Default)]
 pub(super) struct Serdes {
-    chosen_serdes: HashMap<TypeId, Box<dyn Any>>,
+    chosen_serdes: HashMap<TypeId, AnySerde>,
     /// The serdes of the types that were passed to a function with a `DefaultSerde` bound. A generic function without
     /// that bound cannot test whether its type implements the trait, so it looks the type up here.
-    type_defaults: HashMap<TypeId, Box<dyn Any>>,
+    type_defaults: HashMap<TypeId, AnySerde>,
     /// The serde for `Option<T>` of each chosen type `T`.
-    nullable: HashMap<TypeId, Box<dyn Any>>,
+    nullable: HashMap<TypeId, AnySerde>,
     deferred_serdes: Vec<MissingSerde>,
 }
 
@@ -26,36 +30,41 @@ struct MissingSerde {
     name: Arc<str>,
     type_name: &'static str,
     site: CallSite,
-    /// Retries the lookup, and returns whether it succeeded.
-    try_resolve: Box<dyn Fn(&Serdes) -> bool>,
+    type_id: TypeId,
+    placeholder: Arc<dyn Placeholder>,
 }
 
 impl Serdes {
     pub(super) fn choose<T: 'static>(&mut self, serde: SharedSerde<T>) {
         let nullable: SharedSerde<Option<T>> = Arc::new(OptionSerde::new(serde.clone()));
-        self.nullable.insert(TypeId::of::<Option<T>>(), Box::new(nullable));
-        self.chosen_serdes.insert(TypeId::of::<T>(), Box::new(serde));
+        self.nullable.insert(TypeId::of::<Option<T>>(), Rc::new(nullable));
+        self.chosen_serdes.insert(TypeId::of::<T>(), Rc::new(serde));
     }
 
     pub(super) fn register_default_serde<T: DefaultSerde>(&mut self) {
-        T::tell(&mut |type_id, serde| {
-            self.type_defaults.entry(type_id).or_insert(serde);
-        });
+        T::tell(&mut |type_id, serde| self.add_default(type_id, serde));
+    }
+
+    fn add_default(&mut self, type_id: TypeId, serde: Box<dyn Any>) {
+        self.type_defaults.entry(type_id).or_insert(serde.into());
     }
 
     pub(super) fn get<T: 'static>(&self) -> Option<SharedSerde<T>> {
-        lookup(&self.chosen_serdes)
-            .or_else(|| lookup(&self.type_defaults))
-            .or_else(default_serde_of::<T>)
+        self.find(TypeId::of::<T>())?.downcast_ref().cloned()
+    }
+
+    fn find(&self, wanted: TypeId) -> Option<AnySerde> {
+        let known = self.chosen_serdes.get(&wanted).or(self.type_defaults.get(&wanted));
+        known.cloned().or_else(|| find_default_serde(wanted).map(Rc::from))
     }
 
     /// Like [`get`](Self::get), but falls back to the serdes for `Option<T>` and scalar types. Only `build` uses these
     /// fallbacks. A program may choose a serde for such a type after using the type, and an earlier fallback would
     /// override that choice and change the format of its data.
-    pub(super) fn get_at_build<T: 'static>(&self) -> Option<SharedSerde<T>> {
-        self.get()
-            .or_else(|| lookup(&self.nullable))
-            .or_else(scalar_serde_of::<T>)
+    pub(super) fn find_at_build(&self, wanted: TypeId) -> Option<AnySerde> {
+        self.find(wanted)
+            .or_else(|| self.nullable.get(&wanted).cloned())
+            .or_else(|| find_scalar_serde(wanted).map(Rc::from))
     }
 
     /// Returns the serde, or a placeholder that is resolved at build time, because a later call may still register the
@@ -65,26 +74,28 @@ impl Serdes {
         if let Some(known) = self.get::<T>() {
             return known;
         }
-        let deferred = Arc::new(DeferredSerde(OnceLock::new()));
-        let placeholder = deferred.clone();
+        let deferred = Arc::new(DeferredSerde::<T>(OnceLock::new()));
+        self.defer(name, type_name::<T>(), TypeId::of::<T>(), deferred.clone());
+        deferred
+    }
+
+    #[track_caller]
+    fn defer(&mut self, name: &Arc<str>, type_name: &'static str, type_id: TypeId, placeholder: Arc<dyn Placeholder>) {
         self.deferred_serdes.push(MissingSerde {
             name: name.clone(),
-            type_name: type_name::<T>(),
+            type_name,
             site: CallSite::caller(),
-            try_resolve: Box::new(move |serdes: &Serdes| match serdes.get_at_build::<T>() {
-                Some(serde) => {
-                    placeholder.0.get_or_init(|| serde);
-                    true
-                }
-                None => false,
-            }),
+            type_id,
+            placeholder,
         });
-        deferred
     }
 
     /// Resolves the placeholders from `get_or_defer`. Returns a violation for each type that still has no serde.
     pub(super) fn resolve_deferred(&self) -> impl Iterator<Item = (Violation, CallSite)> {
-        let missing = self.deferred_serdes.iter().filter(|serde| !(serde.try_resolve)(self));
+        let missing = self.deferred_serdes.iter().filter(|deferred| {
+            let found = self.find_at_build(deferred.type_id);
+            !found.is_some_and(|serde| deferred.placeholder.resolve(&*serde))
+        });
         missing.map(|deferred| {
             let violation = Violation {
                 kind: ViolationKind::Topology,
@@ -94,10 +105,6 @@ impl Serdes {
             (violation, deferred.site)
         })
     }
-}
-
-fn lookup<T: 'static>(serdes: &HashMap<TypeId, Box<dyn Any>>) -> Option<SharedSerde<T>> {
-    serdes.get(&TypeId::of::<T>())?.downcast_ref().cloned()
 }
 
 /// Describes a missing serde, with code that fixes it.
@@ -136,6 +143,19 @@ impl<T: 'static> DeferredSerde<T> {
     fn resolved(&self) -> Result<&SharedSerde<T>, SerdeError> {
         let missing_error = || SerdeError::new(format!("no serde for `{}`", type_name::<T>()));
         self.0.get().ok_or_else(missing_error)
+    }
+}
+trait Placeholder {
+    /// Makes the placeholder use `serde`. Returns false if that is not the `SharedSerde` of its type.
+    fn resolve(&self, serde: &dyn Any) -> bool;
+}
+impl<T: 'static> Placeholder for DeferredSerde<T> {
+    fn resolve(&self, serde: &dyn Any) -> bool {
+        let Some(serde) = serde.downcast_ref::<SharedSerde<T>>() else {
+            return false;
+        };
+        self.0.get_or_init(|| serde.clone());
+        true
     }
 }
 impl<T: 'static> Serde<T> for DeferredSerde<T> {
