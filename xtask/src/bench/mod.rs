@@ -1,10 +1,12 @@
 //! `cargo xtask bench`: micro-benchmarks, operator costs and comparisons with Kafka Streams.
 mod binary;
+mod build_time;
 mod criterion;
 mod instructions;
 mod operators;
 mod ordering;
 mod replay;
+mod standalone;
 mod statistics;
 mod tables;
 
@@ -76,6 +78,8 @@ enum Benchmark {
     Instructions(instructions::Options),
     /// Instructions per record with and without ordering, compared with a released commit.
     Ordering(ordering::Options),
+    /// The CPU time and the LLVM IR that an application takes to compile, compared with a released commit.
+    Build(build_time::Options),
 }
 
 pub(crate) fn run(options: &Options) -> Result {
@@ -103,6 +107,7 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Operators(options)) => operators::run(options),
         Some(Benchmark::Instructions(options)) => instructions::run(options),
         Some(Benchmark::Ordering(options)) => ordering::run(options),
+        Some(Benchmark::Build(options)) => build_time::run(options),
         None => run_criterion(&options.arguments),
     }
 }

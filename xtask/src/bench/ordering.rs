@@ -1,14 +1,14 @@
 //! `cargo xtask bench ordering`: instructions per record with and without ordering, compared with a released commit.
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use clap::Args;
 
+use super::standalone::{Package, extract, io_error_at};
 use super::statistics::median;
+use crate::paths;
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, capture_output, cargo, command_for, run_quietly};
-use crate::{paths, rocksdb};
+use crate::run::{self, Result, capture_output, command_for};
 
 const RECORDS: u32 = 100_000;
 const WORKLOADS: [&str; 6] = [
@@ -37,8 +37,8 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result {
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Valgrind])?;
     let home = paths::target().join("bench-ordering");
-    let baseline = build(&home, "baseline", &extract(&home, &options.baseline)?)?;
-    let current = build(&home, "current", &paths::root())?;
+    let baseline = build("baseline", &extract(&options.baseline)?)?;
+    let current = build("current", &paths::root())?;
     println!("| Workload | Order | Baseline | This tree | Ratio | Output records |\n|---|---|---|---|---|---|");
     let is_chosen = |name: &&str| options.workloads.is_empty() || options.workloads.iter().any(|w| w == name);
     for workload in WORKLOADS.into_iter().filter(is_chosen) {
@@ -52,56 +52,12 @@ pub(crate) fn run(options: &Options) -> Result {
     Ok(())
 }
 
-fn io_error_at(path: &Path) -> impl Fn(std::io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
-}
-
-/// Extracts a commit into a directory and returns it. The files get the commit's time, so a repeat causes no rebuild.
-fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
-    let mut git = Command::new("git");
-    git.current_dir(paths::root());
-    let id = capture_output(git.args(["rev-parse", "--verify", "--end-of-options", commit]))?;
-    let (sources, archive) = (home.join(id.trim()), home.join("sources.tar"));
-    fs::create_dir_all(&sources).map_err(io_error_at(&sources))?;
-    let mut git = Command::new("git");
-    git.current_dir(paths::root());
-    run_quietly(git.args(["archive", id.trim(), "-o"]).arg(&archive))?;
-    run_quietly(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
-    Ok(sources)
-}
-
 /// Builds `bench/src/bin/ordering.rs` against the Millstream sources in `library`, and returns the executable.
-/// The Kafka client crates are compiled without optimisation, because the workloads never use them.
-fn build(home: &Path, name: &str, library: &Path) -> Result<PathBuf> {
-    let (package, main) = (home.join(name), paths::root().join("bench/src/bin/ordering.rs"));
-    let manifest = format!(
-        r#"
-        [workspace]
-        [package]
-        name = "{name}"
-        edition = "2024"
-        [[bin]]
-        name = "{name}"
-        path = {main:?}
-        [dependencies]
-        millstream = {{ path = {library:?}, default-features = false, features = ["rocksdb"] }}
-        tempfile = "3"
-        tokio = "1"
-        [profile.release]
-        codegen-units = 1
-        [profile.release.package]
-        millstream-kafka.opt-level = 0
-        kafka-protocol.opt-level = 0
-        rustls.opt-level = 0
-        graviola.opt-level = 0
-        "#
-    );
-    fs::create_dir_all(&package).map_err(io_error_at(&package))?;
-    fs::write(package.join("Cargo.toml"), manifest).map_err(io_error_at(&package))?;
-    fs::copy(library.join("Cargo.lock"), package.join("Cargo.lock")).map_err(io_error_at(&package))?;
-    let mut cargo = cargo();
-    rocksdb::link(&mut cargo);
-    run::run(cargo.current_dir(&package).args(["build", "--release", "--quiet"]))?;
+fn build(name: &str, library: &Path) -> Result<PathBuf> {
+    let rest = "tempfile = \"3\"\n[profile.release]\ncodegen-units = 1";
+    let package = Package::create(name, library, &["rocksdb"], rest)?;
+    package.set_main(include_str!("../../../bench/src/bin/ordering.rs"))?;
+    run::run(package.cargo("build").arg("--release"))?;
     Ok(paths::target().join("release").join(name))
 }
 
