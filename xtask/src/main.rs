@@ -1,6 +1,7 @@
 //! The development commands of the repository: `cargo xtask --help`.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
+mod activity;
 mod api;
 mod bench;
 mod book;

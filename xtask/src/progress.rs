@@ -5,8 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::paths;
 use crate::run::Result;
+use crate::{activity, paths};
 
 /// Runs steps one after the other and remembers their times in the cache folder.
 pub(crate) struct Progress {
@@ -34,7 +34,7 @@ impl Progress {
         for (index, step) in steps.iter().enumerate() {
             let (name, next, start) = (name(step), steps.get(index + 1).map(name), Instant::now());
             println!("\n== {}", self.heading(index + 1, steps.len(), &name, next.as_deref()));
-            let result = one(*step).map_err(|error| println!("error: {error}"));
+            let result = activity::reported(&name, || one(*step)).map_err(|error| println!("error: {error}"));
             let verdict = if result.is_ok() { "passed" } else { "FAILED" };
             summary += &format!("  {name:<12} {:>7.1} s  {verdict}\n", start.elapsed().as_secs_f64());
             match result {

@@ -11,7 +11,7 @@ use std::{fs, thread};
 use serde_json::Value;
 
 use crate::run::{self, Result, command_line};
-use crate::{paths, toolchain};
+use crate::{activity, paths, toolchain};
 
 const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
@@ -38,7 +38,8 @@ pub(crate) struct Build {
 impl Build {
     pub(crate) fn of(cargo: &mut Command) -> Result<Self> {
         println!("> {}", command_line(cargo));
-        let out = cargo.arg("--message-format=json").stderr(Stdio::inherit()).output();
+        cargo.arg("--message-format=json").stderr(Stdio::inherit());
+        let out = activity::named("compiling", || cargo.output());
         let out = out.map_err(|e| format!("{}: {e}", command_line(cargo)))?;
         let lines = String::from_utf8_lossy(&out.stdout);
         let messages: Vec<Value> = lines.lines().flat_map(serde_json::from_str).collect();
@@ -169,12 +170,9 @@ impl Build {
     /// Runs a test program and returns whether it passed. Prints one line, or its whole output if it failed.
     fn run_program(program: &Program, mut command: Command) -> bool {
         let start = Instant::now();
-        let result = run::capture_output(command.arg("--quiet"));
-        let line = format!(
-            "  {:6.1} s  {}",
-            start.elapsed().as_secs_f64(),
-            program.source.display()
-        );
+        let name = program.source.display().to_string();
+        let result = activity::named(&name, || run::capture_output(command.arg("--quiet")));
+        let line = format!("  {:6.1} s  {name}", start.elapsed().as_secs_f64());
         match &result {
             Ok(out) => {
                 let summary = out.rsplit("test result: ok. ").next().and_then(|s| s.split(';').next());

@@ -12,7 +12,7 @@ use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, Result, built_program, cargo, cargo_for_faults};
 use crate::test_programs::Build;
-use crate::{api, connectors, lean, outside, paths, pipelines, tidy, toolchain, workspace};
+use crate::{activity, api, connectors, lean, outside, paths, pipelines, tidy, toolchain, workspace};
 
 /// Options of `test`.
 #[derive(Args)]
@@ -196,7 +196,8 @@ impl Options {
             Step::Tests => std::thread::scope(|scope| {
                 let build = build()?;
                 let has_docs = self.steps().contains(&Step::DocTests);
-                let docs = has_docs.then(|| scope.spawn(|| run::run_quietly(&mut doc_tests(self.workspace("test")))));
+                let run_docs = || run::run_quietly(&mut doc_tests(self.workspace("test")));
+                let docs = has_docs.then(|| scope.spawn(move || activity::named("doc tests", run_docs)));
                 let tests = build.run_with(&["--skip", EXTENDED], || Ok(()));
                 let docs = docs.map_or(Ok(()), |docs| {
                     docs.join().map_err(|_| "the doc test runner panicked")?
@@ -286,7 +287,8 @@ impl Options {
         std::thread::scope(|scope| {
             if self.steps().contains(&later) {
                 // The later step repeats the command and reports its errors.
-                scope.spawn(|| run::with_low_priority(build).stderr(Stdio::null()).status());
+                let build = || run::with_low_priority(build).stderr(Stdio::null()).status();
+                scope.spawn(move || activity::named(format!("compiling for {later:?}"), build));
             }
             tests()
         })
