@@ -322,7 +322,7 @@ fn check_all_features(configure: fn(Command) -> Command) -> Result {
 
 fn pure_rust_build(subcommand: &str) -> Command {
     let mut build = lean::cargo_on_all(subcommand);
-    toolchain::use_clippy(&mut build).arg("--all-targets");
+    toolchain::use_clippy(&mut build).args(["--all-targets", "--test=state_in_memory"]);
     build
 }
 

@@ -11,6 +11,7 @@ mod more_partitions;
 mod ordered_topologies;
 mod page;
 mod promotions;
+mod protocol_choice;
 mod providers;
 mod release;
 mod requests;

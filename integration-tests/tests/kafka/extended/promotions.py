@@ -1,4 +1,4 @@
-"""Prints 44 days of payments of 20 cards as JSON, each with the decisions of the five versions of cards-app.
+"""Prints 44 days of payments of 20 cards as JSON, each with the decisions of the five versions of `apps cards`.
 
 The optional argument is the transactions of the Fraud Detection Handbook as Parquet. Without it, payments are generated.
 """

@@ -1,4 +1,4 @@
-//! Takes `cards-app` through its versions, with HTTP callers, a Redis sink and `kill -9`. DuckDB computes the decisions.
+//! Takes `apps cards` through its versions, with HTTP callers, a Redis sink and `kill -9`. DuckDB computes the decisions.
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -116,7 +116,8 @@ impl<'a> Site<'a> {
     /// Starts a version, after `kill -9` if it runs.
     fn start(&mut self, version: usize, follows: Option<usize>) {
         self.processes.remove(&version);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_cards-app"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_apps"));
+        command.arg("cards");
         command
             .args(self.access.arguments())
             .args(["--threads=1", "--instance-name=only", "--state-dir"])

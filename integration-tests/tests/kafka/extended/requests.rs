@@ -84,7 +84,8 @@ const REQUESTS: i64 = 1_500;
 /// Starts a process that appends its output to the file `role`.
 fn spawn(server: &KafkaServer, dir: &Path, role: &str, arguments: &[&str]) -> Process {
     let output = File::options().create(true).append(true).open(dir.join(role));
-    let mut command = Command::new(env!("CARGO_BIN_EXE_requests-app"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_apps"));
+    command.arg("requests");
     command.args(server.access().arguments()).args(arguments);
     command.args([
         "--exactly-once",

@@ -27,7 +27,8 @@ fn start(server: &KafkaServer, root: &Path, cut_over: i64, rows: Option<i64>) ->
             .append(true)
             .open(root.join(format!("{name}.log")));
         let log = log.unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_warm-start-app"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_apps"));
+        command.arg("warm-start");
         command.args(["--bootstrap", server.bootstrap(), "--cut-over", &cut_over.to_string()]);
         command.args(rows.map(|rows| format!("--rows={rows}")));
         command.arg("--state-dir").arg(root.join(name));

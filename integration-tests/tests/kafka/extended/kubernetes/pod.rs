@@ -135,7 +135,8 @@ impl Pod {
             .append(true)
             .open(self.dir.join("log"))
             .unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_supervised-app"))
+        let child = Command::new(env!("CARGO_BIN_EXE_apps"))
+            .arg("supervised")
             .args(manifest::arguments().iter().map(|argument| self.localize(argument)))
             .args(self.extra_arguments.drain(..))
             .arg(format!("--revision={revision}"))

@@ -1,18 +1,15 @@
 //! A request-reply test application. With `--call`, it runs as the client, which retries until it has each reply.
 #![expect(clippy::print_stdout, reason = "the test reads the replies of a caller")]
-use clap::Parser;
+use clap::Args;
 use futures::{StreamExt, stream};
 use millstream::{
     client::{RequestError, Requester},
     prelude::*,
 };
-use millstream_examples::{
-    log::log_to_terminal,
-    setup::{CommonArguments, Extension, StateDir, connect, serve_with},
-};
+use millstream_examples::setup::{CommonArguments, Extension, StateDir, connect, serve_with};
 
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub(super) struct Arguments {
     #[command(flatten)]
     common: CommonArguments,
     /// The application ID. The topics are `NAME-in` and `NAME-out`.
@@ -38,10 +35,7 @@ impl Extension for Arguments {
     }
 }
 
-#[tokio::main]
-async fn main() -> Result<(), BoxError> {
-    log_to_terminal();
-    let arguments = Arguments::parse();
+pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
     let (common, name) = (&arguments.common, &arguments.name);
     let (cluster, input, output) = (connect(common)?, format!("{name}-in"), format!("{name}-out"));
     if let Some(count) = arguments.call {

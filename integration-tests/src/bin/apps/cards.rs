@@ -2,17 +2,14 @@
 //!
 //! Version 1 has a weekly total, which wrongly ignores the cents. Version 2 adds a monthly one, 3 fixes the amounts,
 //! 4 reads a topic that has grown, and 5 corrects a payment and erases a card.
-use clap::Parser;
+use clap::Args;
 use millstream::{client::Requester, http::HttpService, prelude::*, versions::Correction};
 use millstream_connectors::Redis;
-use millstream_examples::{
-    log::log_to_terminal,
-    setup::{CommonArguments, Extension, StateDir, connect, serve_with},
-};
+use millstream_examples::setup::{CommonArguments, Extension, StateDir, connect, serve_with};
 use serde::{Deserialize, Serialize};
 
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub(super) struct Arguments {
     #[command(flatten)]
     common: CommonArguments,
     /// The prefix of the topics and of the application IDs.
@@ -107,10 +104,7 @@ impl Extension for Service<'_> {
     }
 }
 
-#[tokio::main]
-async fn main() -> Result<(), BoxError> {
-    log_to_terminal();
-    let arguments = Arguments::parse();
+pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
     let Arguments {
         common, name, number, ..
     } = &arguments;

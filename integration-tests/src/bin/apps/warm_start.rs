@@ -2,15 +2,14 @@
 //! cut-over time, and then the live topic. Loading and processing are slowed down, so that a test can interrupt them.
 use std::path::PathBuf;
 
-use clap::Parser;
+use clap::Args;
 use millstream::{
     prelude::*,
     replay::{Input, InputError, Row},
 };
-use millstream_examples::log::log_to_terminal;
 
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub(super) struct Arguments {
     #[arg(long)]
     bootstrap: String,
     #[arg(long)]
@@ -52,15 +51,13 @@ impl Input for Payments {
     }
 }
 
-#[tokio::main]
-async fn main() -> Result<(), BoxError> {
-    log_to_terminal();
+pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
     let Arguments {
         bootstrap,
         state_dir,
         cut_over,
         rows,
-    } = Arguments::parse();
+    } = arguments;
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let payments = builder.stream(Consumed::<String, i64>::topic("payments").history_before(cut_over));

@@ -1,15 +1,12 @@
 //! Counts records per key, to test the files in `deploy/`. It has the same options and service setup as the examples.
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Args;
 use millstream::prelude::*;
-use millstream_examples::{
-    log::log_to_terminal,
-    setup::{CommonArguments, StateDir, connect, serve},
-};
+use millstream_examples::setup::{CommonArguments, StateDir, connect, serve};
 
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub(super) struct Arguments {
     #[command(flatten)]
     common: CommonArguments,
     /// 2 adds a stateless operator, 3 also a store, and 4 also a global table.
@@ -17,10 +14,8 @@ struct Arguments {
     revision: u32,
 }
 
-#[tokio::main]
-async fn main() -> Result<(), BoxError> {
-    log_to_terminal();
-    let Arguments { common, revision } = Arguments::parse();
+pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
+    let Arguments { common, revision } = arguments;
     let trigger = common.state_dir.clone().unwrap_or_default().join("hang");
     let builder = StreamsBuilder::new();
     let mut input = builder.stream::<String, String>("in").peek(move |_, _| {

@@ -1,0 +1,28 @@
+//! Applications that the extended tests start as processes. They share a program, so that it is linked only once.
+mod cards;
+mod requests;
+mod supervised;
+mod warm_start;
+
+use clap::Parser;
+use millstream::prelude::BoxError;
+use millstream_examples::log::log_to_terminal;
+
+#[derive(Parser)]
+enum App {
+    Cards(cards::Arguments),
+    Requests(requests::Arguments),
+    Supervised(supervised::Arguments),
+    WarmStart(warm_start::Arguments),
+}
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    log_to_terminal();
+    match App::parse() {
+        App::Cards(arguments) => cards::run(arguments).await,
+        App::Requests(arguments) => requests::run(arguments).await,
+        App::Supervised(arguments) => supervised::run(arguments).await,
+        App::WarmStart(arguments) => warm_start::run(arguments).await,
+    }
+}
