@@ -47,41 +47,10 @@ impl AnyPort {
 pub trait NodeFactory: Send + Sync {
     /// Creates the operator; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>>;
-    /// Whether the operator's final results can depend on the order of records from different partitions.
-    #[doc(hidden)]
-    fn observes_order(&self) -> bool {
-        false
-    }
-    /// Describes an async operator.
-    #[doc(hidden)]
-    fn holding(&self) -> Option<super::Holding> {
-        None
-    }
-    /// Names the global store that a built-in join reads.
-    #[doc(hidden)]
-    fn global_store(&self) -> Option<&str> {
-        None
-    }
-    /// Describes the clock of a built-in operator.
-    #[doc(hidden)]
-    fn timing(&self) -> Option<&super::Timing> {
-        None
-    }
     /// Returns the serdes of a sink.
     #[doc(hidden)]
     fn serdes(&self) -> Option<crate::serde::TopicSerdes> {
         None
-    }
-}
-
-/// Marks a factory with [`NodeFactory::observes_order`].
-pub(crate) struct ObservesOrder(pub(crate) Arc<dyn NodeFactory>);
-impl NodeFactory for ObservesOrder {
-    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
-        self.0.instantiate(scope)
-    }
-    fn observes_order(&self) -> bool {
-        true
     }
 }
 

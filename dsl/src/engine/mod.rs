@@ -89,11 +89,10 @@ pub use self::{
     marks::Marks,
     options::{GraphOptions, GraphPart},
     partitioning::{murmur2, partition_of_hash},
-    poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
     source::{Skipped, SourceFactory, SourcePort},
     source_errors::SourceErrors,
-    time::{Clocks, Timing, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
+    time::{Clocks, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
     versions::CompleteUntil,
 };

@@ -48,14 +48,6 @@ pub(crate) struct AsyncOperatorNode {
     pub(crate) gate: Option<Gate>,
 }
 
-/// The properties of an async operator that `build` checks.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub struct Holding {
-    pub(crate) keeps_order: bool,
-    pub(crate) allows_reordering: bool,
-}
-
 /// Why the current record is being forwarded.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ForwardCause {

@@ -12,7 +12,7 @@ use crate::{
         output::{RowsPlan, WindowPlan},
         view::StoredView,
     },
-    topology::{BuilderRef, GraphId, GraphNode, TopologyWriter},
+    topology::{BuilderRef, Declared, GraphId, Operator, Step, TopologyWriter},
     window::{Emission, EmitStrategy, Windowed},
 };
 
@@ -37,14 +37,14 @@ trait Member<K, A> {
     /// Repartitions the stream if its key may have changed. Returns the resulting node and the names of its sources.
     #[track_caller]
     fn partitioned(&self, store: &Arc<str>) -> (GraphId, Arc<BTreeSet<Arc<str>>>);
-    fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Arc<dyn NodeFactory>;
+    fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Declared;
     fn windowed(
         &self,
         initial: &Initializer<A>,
         window_kind: &WindowKind<K, A>,
         plan: WindowPlan<K, A>,
         emission: Emission,
-    ) -> Arc<dyn NodeFactory>;
+    ) -> Declared;
 }
 
 struct TypedMember<K, V, A> {
@@ -74,7 +74,7 @@ impl<K: 'static, V: 'static, A: 'static> Member<K, A> for TypedMember<K, V, A> {
         let stream = self.grouped.partitioned(store);
         (stream.node, stream.sources)
     }
-    fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Arc<dyn NodeFactory> {
+    fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Declared {
         stream_aggregate(self.fold(initial), self.null_check.clone(), plan, send_old)
     }
     fn windowed(
@@ -83,7 +83,7 @@ impl<K: 'static, V: 'static, A: 'static> Member<K, A> for TypedMember<K, V, A> {
         window_kind: &WindowKind<K, A>,
         plan: WindowPlan<K, A>,
         emission: Emission,
-    ) -> Arc<dyn NodeFactory> {
+    ) -> Declared {
         window_kind.operator(self.null_check.clone(), self.fold(initial), plan, emission)
     }
 }
@@ -332,7 +332,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             let name = builder.name_consuming_index(name.as_ref(), AGGREGATE);
             let mut node = operator_node(name, make(member));
             node.grace_ms = grace_ms;
-            let node = builder.add(&[*parent], node);
+            let node = builder.add_node(&[*parent], node);
             if let Some(late) = grace_ms.and_then(|_| member.late().take()) {
                 connect_late(&mut builder, node, late, sources);
             }
@@ -352,10 +352,10 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             input_sources.extend(member.sources().iter().cloned());
         }
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, merge_factory.clone());
+            writer.add_processor(name, parents, Operator::map(), merge_factory.clone());
             writer.copartition_as(&sources, &input_sources);
         };
-        (builder.add(&nodes, GraphNode::new(name.clone(), write)), name)
+        (builder.add(&nodes, name.clone(), Step::Other, write), name)
     }
 }
 

@@ -1,19 +1,17 @@
 //! The graph node of an aggregation with a store.
 use std::sync::Arc;
 
-use crate::{
-    engine::NodeFactory,
-    topology::{GraphNode, StoreBuilder, TopologyWriter},
-};
+use crate::topology::{Declared, GraphNode, Step, StoreBuilder, TopologyWriter};
 
-/// A store, and a function that creates its operator's factory at build time.
-pub(super) type StoreAndFactory = (StoreBuilder, Box<dyn Fn() -> Arc<dyn NodeFactory>>);
+/// A store, and a function that declares its operator at build time.
+pub(super) type StoreAndFactory = (StoreBuilder, Box<dyn Fn() -> Declared>);
 
 /// Creates the node of an operator and its store.
 pub(super) fn operator_node(name: Arc<str>, (store, make): StoreAndFactory) -> GraphNode {
     let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-        writer.add_processor(name, parents, make());
+        let (operator, factory) = make();
+        writer.add_processor(name, parents, operator, factory);
         writer.add_store(store.clone(), std::slice::from_ref(name));
     };
-    GraphNode::new(name, write)
+    GraphNode::new(name, Step::Other, write)
 }

@@ -9,7 +9,7 @@ use crate::{
         rolling::{Event, Output},
     },
     stream::KStream,
-    topology::{GraphNode, TopologyWriter, node::Role},
+    topology::{Step, TopologyWriter},
 };
 
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
@@ -90,21 +90,19 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         }
         let key = builder.resolve_serde(&name, key.as_ref(), parent.key_serde.as_ref());
         builder.check_not_always_null(&name, Some(&key));
-        let (store, factory) = features.into_operator(key, output, !events.is_empty());
+        let (store, (operator, factory)) = features.into_operator(key, output, !events.is_empty());
         let copartitioned = Vec::from_iter(events.iter().flat_map(|stream| stream.sources.iter().cloned()));
         let sources = BTreeSet::from_iter(parent.sources.iter().chain(&copartitioned).cloned());
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, factory.clone());
-            writer.set_role(name, Role::Rolling);
+            writer.add_processor(name, parents, operator.clone(), factory.clone());
             writer.add_store(store.clone(), std::slice::from_ref(name));
             writer.copartition_if_repartitioned(&copartitioned);
         };
-        let mut node = GraphNode::new(name.clone(), write);
-        node.value_changing = true;
-        let node = match events {
-            [] => builder.add(&[parent.node], node),
-            _ => builder.add(&Vec::from_iter(events.iter().map(|stream| stream.node)), node),
+        let parents = match events {
+            [] => vec![parent.node],
+            _ => events.iter().map(|stream| stream.node).collect(),
         };
+        let node = builder.add(&parents, name.clone(), Step::ChangesValues, write);
         if let Some(late) = self.late.take() {
             connect_late(&mut builder, node, late, &sources);
         }

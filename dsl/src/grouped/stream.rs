@@ -534,7 +534,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let parent = self.partitioned(&store_and_factory.0.spec.name);
         let mut node = operator_node(name.clone(), store_and_factory);
         node.grace_ms = grace_ms;
-        let node = self.stream.builder.borrow_mut().add(&[parent.node], node);
+        let node = self.stream.builder.borrow_mut().add_node(&[parent.node], node);
         (parent, node)
     }
 
@@ -572,7 +572,6 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         // The repartition nodes have explicit names and need no numbers. Reset the counter of generated names, so that
         // adding the operator to a topology does not rename the operators and stores that follow.
         builder.counter = saved_name_counter;
-        builder.keyed_operators.push(name.clone());
         builder.check_name(name);
         parent
     }

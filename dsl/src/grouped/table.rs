@@ -17,8 +17,7 @@ use crate::{
     stream::{Named, SinkOptions, TimestampExtractor, sink_factory, source_factory},
     table::{KTable, emitted::EmittedPlan, view::StoredView},
     topology::{
-        BuilderRef, GraphId, GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter, UpgradeFrom,
-        node::Role,
+        BuilderRef, GraphId, InternalTopic, Operator, SinkTarget, Step, TopicKind, TopologyWriter, UpgradeFrom,
     },
 };
 
@@ -170,9 +169,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             if let Some((emitted, topic)) = emitted.as_ref().zip(topic.get()) {
                 writer.retractions.insert(name.clone(), emitted.sends(topic.clone()));
             }
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, Operator::map(), factory);
         };
-        let node = builder.add(&[self.node], GraphNode::new(name, write));
+        let node = builder.add(&[self.node], name, Step::Other, write);
         KGroupedTable {
             builder: self.builder.clone(),
             node,
@@ -483,7 +482,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let (plan, send_old) = (planned.plan, view.send_old.clone());
         let make = move || table_aggregate(fold.clone(), plan.clone(), send_old.get());
         let node = operator_node(name.clone(), (planned.store, Box::new(make)));
-        let node = self.builder.borrow_mut().add(&[parent], node);
+        let node = self.builder.borrow_mut().add_node(&[parent], node);
         let sources = Arc::new(BTreeSet::from([source]));
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
@@ -517,21 +516,16 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
                 topic_fn: None,
                 partitioner: None,
             };
-            writer.add_sink(
-                &sink,
-                SinkTarget::Internal(topic.clone()),
-                parents,
-                sink_factory(options),
-            );
+            let target = SinkTarget::Internal(topic.clone());
+            writer.add_sink(&sink, target, parents, Operator::map(), sink_factory(options));
             writer.partitioned_by(source, &key);
             let read = source_factory(key, value, TimestampExtractor::Record);
-            writer.add_source(source, SourceTopics::Internal(topic.clone()), None, read);
-            writer.set_role(source, Role::TableUpdates);
+            writer.add_reader(source, topic.clone(), TopicKind::TableUpdates, read);
         };
         let node = self
             .builder
             .borrow_mut()
-            .add(&[self.node], GraphNode::new(source.clone(), write));
+            .add(&[self.node], source.clone(), Step::Other, write);
         (node, source)
     }
 }

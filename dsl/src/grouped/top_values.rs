@@ -7,7 +7,7 @@ use crate::{
     options::Materialized,
     serde::{DefaultSerde, SharedSerde, framing::PairsSerde},
     table::{KTable, view::StoredView},
-    topology::{GraphNode, TopologyWriter},
+    topology::{Step, TopologyWriter},
 };
 
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
@@ -60,7 +60,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             definition.add_to(writer, parents, store.clone(), send_old.get());
         };
-        let node = builder.add(&[parent.node], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[parent.node], name.clone(), Step::Other, write);
         view.into_table(self.builder(), (node, name.clone()), parent.sources, Some(name))
     }
 }

@@ -4,7 +4,6 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 use millstream_state::StoreKind;
 
 use crate::{
-    engine::NodeFactory,
     operators::{
         fold::Fold,
         session_aggregate::{Merge, session_aggregate},
@@ -15,7 +14,7 @@ use crate::{
     serde::{SessionWindowedSerde, SharedSerde, TimeWindowedSerde},
     table::{KTable, PlannedStore, output::WindowPlan, view::WindowStoredView},
     topology::{
-        Builder, BuilderRef, GraphId,
+        Builder, BuilderRef, Declared, GraphId,
         manifest::{Kind, ON_WINDOW_CLOSE, Setting, Settings},
     },
     window::{Alignment, Emission, EmitStrategy, SessionWindows, SharedWindows, SlidingWindows, Windowed},
@@ -134,7 +133,7 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
         fold: Fold<K, V, A>,
         plan: WindowPlan<K, A>,
         emission: Emission,
-    ) -> Arc<dyn NodeFactory> {
+    ) -> Declared {
         match self {
             Self::Time(TimeWindowKind::Aligned(windows)) => window_aggregate(windows.clone(), fold, plan, emission),
             Self::Time(TimeWindowKind::Sliding(windows)) => sliding_aggregate(*windows, value, fold, plan, emission),
@@ -197,7 +196,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     /// `make` runs only in `build()`, because a downstream operator that is added later may still set `send_old`.
     pub(super) fn operator(
         &self,
-        make: impl Fn(&WindowKind<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,
+        make: impl Fn(&WindowKind<K, A>, WindowPlan<K, A>, Emission) -> Declared + 'static,
     ) -> StoreAndFactory {
         let PlannedStore { plan, store } = self.planned.clone();
         let (window_kind, strategy, send_old) = (self.window_kind.clone(), self.strategy, self.send_old.clone());

@@ -17,7 +17,11 @@ use crate::{
         Held, NodeScope, ProcessError, ProcessResult, TaskContext,
         backfill::TableRole,
         grace::Grace,
-        time::{Clock, EmitPosition, HasTime, TimedOperator, Timing},
+        time::{Clock, EmitPosition, HasTime, TimedOperator},
+    },
+    topology::{
+        Operator,
+        operator::{Span, Timing},
     },
     window::{Alignment, Emission, EmitStrategy, SharedWindows, Window},
 };
@@ -108,14 +112,9 @@ impl<W: WindowOperator> TimedOperator for W {
 }
 
 /// Describes an aggregation whose rows close `span_ms` after their time.
-pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission, has_inclusive_end: bool) -> Timing {
-    Timing {
-        store: store.clone(),
-        span_ms: Some(span_ms),
-        holds: emission.strategy == EmitStrategy::OnWindowClose,
-        is_window: true,
-        has_inclusive_end,
-    }
+pub(crate) fn declare(store: &Arc<str>, span: Span, emission: Emission) -> Operator {
+    let (store, holds) = (store.clone(), emission.strategy == EmitStrategy::OnWindowClose);
+    Operator::windowed(Timing { store, span, holds })
 }
 
 /// Windows of varying length without gaps or overlap. Each closes by its own end.

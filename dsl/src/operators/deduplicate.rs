@@ -11,7 +11,7 @@ use crate::{
     serde::{BytesSerde, DefaultSerde, SharedSerde, write_key},
     store::{Store, WindowStore},
     stream::{KStream, Named},
-    topology::{Builder, TopologyWriter, keys::Content},
+    topology::{Builder, Operator, TopologyWriter, keys::Content},
 };
 
 use super::{Processing, repartition::added_repartition};
@@ -127,10 +127,20 @@ impl<K: 'static, V: 'static, I: DefaultSerde> DeduplicationRule<K, V, I> {
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let first: Arc<str> = format!("{name}-local").into();
             let key = writer.event_time.ordering_slack().map(|_| key.clone());
-            writer.add_processor(&first, parents, self.stage(&local.spec.name, key));
+            writer.add_processor(
+                &first,
+                parents,
+                Operator::store_processor(),
+                self.stage(&local.spec.name, key),
+            );
             writer.add_store(local.clone(), std::slice::from_ref(&first));
             let source = topic(first, writer);
-            writer.add_processor(name, &[source], self.stage(&by_key.spec.name, None));
+            writer.add_processor(
+                name,
+                &[source],
+                Operator::store_processor(),
+                self.stage(&by_key.spec.name, None),
+            );
             writer.add_store(by_key.clone(), std::slice::from_ref(name));
         };
         if let Some(node) = builder.nodes.get_mut(stream.node.0) {
@@ -223,7 +233,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let store = rule.store(format!("{name}-store"));
         let factory = rule.stage(store.name(), None);
         // The output stream keeps `repartition_required`, so later operators keep their repartition topics.
-        let mut deduplicated = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
+        let mut deduplicated = self.add_processor(
+            name,
+            self.same(),
+            (Operator::store_processor(), factory),
+            Processing::new().with_store(store),
+        );
         if self.repartition_required {
             rule.offer_repartition(&mut deduplicated);
         }

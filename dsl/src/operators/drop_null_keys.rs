@@ -2,6 +2,7 @@
 use crate::{
     engine::{Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{Derived, KStream, Named},
+    topology::{Operator, Step},
 };
 
 struct DropNullKeys<K, V> {
@@ -38,10 +39,9 @@ impl<K: 'static, V: 'static> KStream<Option<K>, V> {
         let derived = Derived {
             key_serde: None,
             value_serde: self.value_serde.clone(),
-            key_changing: false,
             // The key type changes, so a downstream repartition topic cannot move upstream of this node.
-            value_changing: true,
+            step: Step::ChangesValues,
         };
-        self.chain(name, derived, |_, children| DropNullKeys { children })
+        self.chain(Operator::map(), name, derived, |_, children| DropNullKeys { children })
     }
 }

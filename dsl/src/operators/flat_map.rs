@@ -4,6 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{KStream, Named},
+    topology::Operator,
 };
 
 struct FlatMap<F, K2, V2> {
@@ -145,10 +146,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K2, V2> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-FLATMAP-");
-        self.chain(name, Self::new_both(), move |scope, children| FlatMap {
-            name: scope.name().clone(),
-            function: function.clone(),
-            children,
+        self.chain(Operator::select(), name, Self::new_both(), move |scope, children| {
+            FlatMap {
+                name: scope.name().clone(),
+                function: function.clone(),
+                children,
+            }
         })
     }
 }

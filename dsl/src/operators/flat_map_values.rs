@@ -4,7 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext, Upcoming},
     stream::{KStream, Named},
-    topology::node::Role,
+    topology::Operator,
 };
 
 struct FlatMapValues<F, K, V2> {
@@ -246,7 +246,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-FLATMAPVALUES-");
         let derived = self.new_value();
-        self.chain_as(Role::FlatMapValues, name, derived, move |scope, children| {
+        self.chain(Operator::flat_map_values(), name, derived, move |scope, children| {
             FlatMapValues {
                 name: scope.name().clone(),
                 function: function.clone(),

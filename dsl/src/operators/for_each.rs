@@ -4,6 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, ProcessResult, Receiver, Record, TaskContext},
     stream::{Derived, KStream, Named},
+    topology::Operator,
 };
 
 struct ForEach<F> {
@@ -137,12 +138,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let nothing: Derived<(), ()> = Self::new_both();
         let name = self.next_name(&named.into(), "KSTREAM-FOREACH-");
-        self.builder
-            .borrow_mut()
-            .history
-            .side_effect_processors
-            .insert(name.clone());
-        self.chain(name, nothing, move |scope, _| ForEach {
+        self.chain(Operator::for_each(), name, nothing, move |scope, _| ForEach {
             name: scope.name().clone(),
             function: function.clone(),
         });

@@ -10,7 +10,7 @@ use crate::{
     serde::SharedSerde,
     stream::{KStream, Named, factory},
     table::{GlobalKTable, getter::ValueGetter},
-    topology::{GraphNode, TopologyWriter, global_joins::ReadsGlobal},
+    topology::{GraphNode, Operator, Step, TopologyWriter, operator::History},
 };
 
 use super::{
@@ -383,9 +383,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let mut builder = self.builder.borrow_mut();
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
         let (store, is_versioned) = (table.store.clone(), table.is_versioned);
-        if is_versioned && !is_left_join {
-            builder.history.versioned_joins.insert(name.clone());
-        }
+        let history = if is_versioned && !is_left_join {
+            History::DropsOld
+        } else {
+            History::Takes
+        };
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (getter, lookup, key) = (getter.clone(), lookup.clone(), key.clone());
             let (joiner, value) = (joiner.clone(), value.clone());
@@ -406,11 +408,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     children: scope.children()?,
                 }))
             });
-            writer.add_processor(name, parents, Arc::new(ReadsGlobal(store.clone(), factory)));
+            writer.add_processor(name, parents, Operator::global_lookup(store.clone(), history), factory);
         };
-        let mut node = GraphNode::new(name.clone(), write);
+        let mut node = GraphNode::new(name.clone(), Step::Other, write);
         node.joins_null_keys = is_left_join;
-        self.derived(builder.add(&[self.node], node), name, self.new_value())
+        self.derived(builder.add_node(&[self.node], node), name, self.new_value())
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     options::Materialized,
     stream::{Consumed, StreamsBuilder},
     table::GlobalKTable,
-    topology::{Builder, GraphNode, TopologyWriter},
+    topology::{Builder, Operator, Step, TopologyWriter},
 };
 
 use super::table_source::{TopicTable, topic_rows};
@@ -87,9 +87,9 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
             let Some(topic) = &topic else { return };
             let rows = topic_rows(Some(planned.plan.clone()), false);
             let source = (&source, make_source.clone());
-            writer.add_global(planned.store.clone(), topic, source, (name, rows));
+            writer.add_global(planned.store.clone(), topic, source, (name, Operator::map(), rows));
         };
-        builder.add(&[Builder::ROOT], GraphNode::new(self.name, write));
+        builder.add(&[Builder::ROOT], self.name, Step::Other, write);
         GlobalKTable {
             store: self.store,
             key_serde: self.key,

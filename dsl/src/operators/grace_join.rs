@@ -16,7 +16,7 @@ use crate::{
         DropReason, Held, KeyReuse, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
         TaskContext,
         receiver::handle_downstream_error,
-        time::{Clock, HasTime, TimedOperator, Timing},
+        time::{Clock, HasTime, TimedOperator},
     },
     serde::{SerdeError, SharedSerde, write},
     table::{
@@ -28,6 +28,7 @@ use crate::{
         KeyRoute, StoreBuilder, TopologyWriter,
         keys::{Content, KeyCodec, KeyFormat},
         manifest::{self, Setting, Settings},
+        operator::{Span, Timing},
     },
 };
 
@@ -61,10 +62,8 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
     pub(super) fn timing(&self) -> Timing {
         Timing {
             store: self.store.clone(),
-            span_ms: Some(self.grace_ms),
+            span: Span::Fixed(self.grace_ms),
             holds: true,
-            is_window: false,
-            has_inclusive_end: false,
         }
     }
     /// Adds the buffer, and checks that the history retention of the `tables` stores covers the grace period.

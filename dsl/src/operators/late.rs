@@ -8,7 +8,7 @@ use crate::{
     engine::port,
     options::StreamJoined,
     stream::{KStream, factory},
-    topology::{Builder, GraphId, GraphNode, TopologyWriter},
+    topology::{Builder, GraphId, Operator, Step, TopologyWriter},
 };
 
 impl<K: 'static, V: 'static> KStream<K, V> {
@@ -28,12 +28,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 port.takes_late_records = true;
                 Ok(port)
             });
-            writer.add_processor(name, parents, pass);
+            writer.add_processor(name, parents, Operator::map(), pass);
         };
         let mut builder = self.builder.borrow_mut();
         builder.check_name(&name);
         Self {
-            node: builder.add(&[Builder::ROOT], GraphNode::new(name.clone(), write)),
+            node: builder.add(&[Builder::ROOT], name.clone(), Step::Other, write),
             sources: Arc::new(BTreeSet::from([name.clone()])),
             name,
             repartition_required: false,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{KStream, Named},
+    topology::Operator,
 };
 
 struct Map<F, K2, V2> {
@@ -119,7 +120,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K2, V2> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-MAP-");
-        self.chain(name, Self::new_both(), move |scope, children| Map {
+        self.chain(Operator::select(), name, Self::new_both(), move |scope, children| Map {
             name: scope.name().clone(),
             function: function.clone(),
             children,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext, Upcoming},
     stream::{KStream, Named},
+    topology::Operator,
 };
 
 struct MapValues<F, K, V2> {
@@ -202,10 +203,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, V2> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-MAPVALUES-");
-        self.chain(name, self.new_value(), move |scope, children| MapValues {
-            name: scope.name().clone(),
-            function: function.clone(),
-            children,
+        self.chain(Operator::map(), name, self.new_value(), move |scope, children| {
+            MapValues {
+                name: scope.name().clone(),
+                function: function.clone(),
+                children,
+            }
         })
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     engine::{Children, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     stream::{KStream, Named, factory},
-    topology::{GraphNode, TopologyWriter},
+    topology::{Operator, Step, TopologyWriter},
 };
 
 /// Forwards every record unchanged. Used for merges and branches.
@@ -73,12 +73,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let name = self.next_name(&named.into(), "KSTREAM-MERGE-");
         let factory = pass_through::<K, V>();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, factory.clone());
+            writer.add_processor(name, parents, Operator::map(), factory.clone());
         };
-        let mut node = GraphNode::new(name.clone(), write);
-        node.merge = true;
         let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
-        let node = self.builder.borrow_mut().add(&[self.node, other.node], node);
+        let node = self
+            .builder
+            .borrow_mut()
+            .add(&[self.node, other.node], name.clone(), Step::Merges, write);
         Self {
             builder: self.builder.clone(),
             node,

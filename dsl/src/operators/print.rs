@@ -10,6 +10,7 @@ use std::{
 use crate::{
     engine::{BoxError, ProcessResult, Receiver, Record, TaskContext},
     stream::{Derived, KStream, Named},
+    topology::Operator,
 };
 
 type Text<K, V> = Arc<dyn Fn(&K, &V) -> String + Send + Sync>;
@@ -254,7 +255,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let label = printed.label.as_ref().unwrap_or(&self.name).clone();
         let nothing: Derived<(), ()> = Self::new_both();
         let name = self.next_name(&printed.name, "KSTREAM-PRINTER-");
-        self.chain(name, nothing, move |scope, _| Print {
+        self.chain(Operator::select(), name, nothing, move |scope, _| Print {
             name: scope.name().clone(),
             label: label.clone(),
             printed: printed.clone(),

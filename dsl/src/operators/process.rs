@@ -2,11 +2,10 @@
 use std::{any::TypeId, sync::Arc, time::Duration};
 
 use crate::{
-    engine::NodeFactory,
     processor::{Processor, process_node},
     store::{Store, timers::timer_store},
     stream::{Derived, KStream, Named},
-    topology::{Builder, GraphNode, Hazard, StoreBuilder, TopologyWriter, node::Role},
+    topology::{Builder, Declared, Hazard, Operator, Step, StoreBuilder, TopologyWriter},
     window::whole_millis,
 };
 
@@ -33,8 +32,6 @@ pub struct Processing {
     resolved: Vec<StoreBuilder>,
     timers: Option<Arc<str>>,
     hold: Option<Duration>,
-    /// Whether the processor is user-defined, and can therefore change timestamps.
-    is_custom: bool,
 }
 impl Processing {
     /// Creates options with a generated name and no stores.
@@ -223,9 +220,9 @@ impl Processing {
         self
     }
 
-    pub(super) fn custom(mut self) -> Self {
-        self.is_custom = true;
-        self
+    /// Declares the user's processor.
+    pub(super) fn operator(&self) -> Operator {
+        Operator::processor(self.hold.map(whole_millis))
     }
 
     /// Adds and connects a store whose serdes are known.
@@ -329,8 +326,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.processor_input(&name, &processing).add_processor(
             name,
             Self::new_both(),
-            process_node::<K, V, K2, V2, P>(supplier),
-            processing.custom(),
+            (processing.operator(), process_node::<K, V, K2, V2, P>(supplier)),
+            processing,
         )
     }
 
@@ -348,17 +345,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         name: Arc<str>,
         derived: Derived<K2, V2>,
-        factory: Arc<dyn NodeFactory>,
+        (operator, factory): Declared,
         mut processing: Processing,
     ) -> KStream<K2, V2> {
         let mut builder = self.builder.borrow_mut();
         if let Some(name) = processing.timers.take() {
             processing.add(timer_store(&mut builder, &name, self.key_serde.as_ref()));
         }
-        let role = match processing.is_custom {
-            true => Role::Processor(processing.hold.map(whole_millis)),
-            false => Role::Other,
-        };
         let (stores, added) = processing.resolve(&mut builder);
         let is_rekeyed = self.is_scattered();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -370,8 +363,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 );
                 writer.hazards.push(Hazard::new(name, text));
             }
-            writer.add_processor(name, parents, factory.clone());
-            writer.set_role(name, role);
+            writer.add_processor(name, parents, operator.clone(), factory.clone());
             for store in &added {
                 writer.add_store(store.clone(), &[]);
             }
@@ -379,10 +371,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 writer.connect(name, store);
             }
         };
-        let mut node = GraphNode::new(name.clone(), write);
         // As in Kafka Streams, a downstream repartition topic may move upstream of the processor. Forbid that if the
         // processor can change keys, because records would reach the wrong partition, or if it changes the value type.
-        node.value_changing = derived.key_changing || TypeId::of::<V>() != TypeId::of::<V2>();
-        self.derived(builder.add(&[self.node], node), name, derived)
+        let is_movable = !matches!(derived.step, Step::ChangesKeys) && TypeId::of::<V>() == TypeId::of::<V2>();
+        let step = if is_movable { Step::Other } else { Step::ChangesValues };
+        self.derived(builder.add(&[self.node], name.clone(), step, write), name, derived)
     }
 }

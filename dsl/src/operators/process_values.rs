@@ -80,6 +80,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .name_or(processing.name.name(), "KSTREAM-PROCESSVALUES-");
         let factory = process_node::<K, V, K, V2, FixedKey<P>>(move || FixedKey(supplier()));
         let input = self.processor_input(&name, &processing);
-        input.add_processor(name, input.new_value(), factory, processing.custom())
+        input.add_processor(name, input.new_value(), (processing.operator(), factory), processing)
     }
 }

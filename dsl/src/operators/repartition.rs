@@ -9,7 +9,7 @@ use crate::{
         source_factory_without_key_bytes,
     },
     topology::{
-        Builder, GraphNode, InternalTopic, MergeRepartition, RepartitionRole, Role, SinkTarget, SourceTopics,
+        Builder, GraphNode, InternalTopic, MergeRepartition, Operator, RepartitionRole, SinkTarget, Step, TopicKind,
         TopologyWriter, is_always_null,
     },
 };
@@ -113,6 +113,7 @@ impl<K: 'static, V: 'static> MergeRepartition for MergeableTopic<K, V> {
             // Downstream operators may each use a different serde for the same key.
             forwards_key_bytes: same_keys,
             partitioner: None,
+            kind: TopicKind::Repartition,
         };
         let role = Self {
             topic: self.topic.clone(),
@@ -120,9 +121,8 @@ impl<K: 'static, V: 'static> MergeRepartition for MergeableTopic<K, V> {
             key: None,
             value: None,
         };
-        let mut node = GraphNode::new(source, write_topic(names, topic, plan));
-        node.role = Role::Repartition(Rc::new(role));
-        Some(node)
+        let step = Step::Repartition(Rc::new(role));
+        Some(GraphNode::new(source, step, write_topic(names, topic, plan)))
     }
 }
 
@@ -132,6 +132,7 @@ struct Plan<K, V> {
     reuse_key_bytes: bool,
     forwards_key_bytes: bool,
     partitioner: Option<Arc<dyn Partitioner<K, V>>>,
+    kind: TopicKind,
 }
 
 /// Returns a function that adds the filter, the sink and the source of a repartition topic.
@@ -151,7 +152,7 @@ fn write_topic<K: 'static, V: 'static>(
                 children: scope.children()?,
             }))
         });
-        writer.add_processor(&names.filter, parents, filter);
+        writer.add_processor(&names.filter, parents, Operator::map(), filter);
         let sink = sink_factory(SinkOptions {
             key: plan.key.clone(),
             value: plan.value.clone(),
@@ -161,23 +162,28 @@ fn write_topic<K: 'static, V: 'static>(
             partitioner: plan.partitioner.clone(),
         });
         let target = SinkTarget::Internal(topic.clone());
-        writer.add_sink(&names.sink, target, std::slice::from_ref(&names.filter), sink);
+        writer.add_sink(
+            &names.sink,
+            target,
+            std::slice::from_ref(&names.filter),
+            Operator::map(),
+            sink,
+        );
         let (key, value) = (plan.key.clone(), plan.value.clone());
         if plan.partitioner.is_none() {
             writer.partitioned_by(source, &key);
-            if plan.reuse_key_bytes && !key.has_unique_encoding() {
-                writer.set_role(&names.sink, crate::topology::node::Role::KeyPreservingSink);
-            }
         }
+        let kind = match plan.partitioner {
+            Some(_) => TopicKind::CustomPartitioner,
+            None if plan.reuse_key_bytes && !key.has_unique_encoding() => TopicKind::KeyPreserving,
+            None => plan.kind,
+        };
         let factory = if plan.forwards_key_bytes {
             source_factory(key, value, TimestampExtractor::Record)
         } else {
             source_factory_without_key_bytes(key, value)
         };
-        writer.add_source(source, SourceTopics::Internal(topic.clone()), None, factory);
-        if plan.partitioner.is_some() {
-            writer.set_role(source, crate::topology::node::Role::CustomPartitioner);
-        }
+        writer.add_reader(source, topic.clone(), kind, factory);
     }
 }
 
@@ -194,7 +200,7 @@ pub(crate) fn implicit_repartition<K: 'static, V: 'static>(
         value,
         ..Repartitioned::default()
     };
-    repartition(stream, name, options, true)
+    repartition(stream, name, options, TopicKind::Repartition, true)
 }
 
 /// Adds a sink, a topic and a source downstream of a stream. `name` is the topic's name without the application ID and
@@ -204,6 +210,7 @@ fn repartition<K: 'static, V: 'static>(
     stream: &KStream<K, V>,
     name: &str,
     options: Repartitioned<K, V>,
+    kind: TopicKind,
     shareable: bool,
 ) -> KStream<K, V> {
     let mut builder = stream.builder.borrow_mut();
@@ -225,10 +232,10 @@ fn repartition<K: 'static, V: 'static>(
         reuse_key_bytes: options.key.is_none() && stream.key_serde.is_some(),
         forwards_key_bytes: true,
         partitioner: options.partitioner,
+        kind,
     };
-    let mut node = GraphNode::new(source.clone(), write_topic(names, topic, plan));
-    node.role = Role::Repartition(Rc::new(role));
-    let node = builder.add(&[stream.node], node);
+    let (step, write) = (Step::Repartition(Rc::new(role)), write_topic(names, topic, plan));
+    let node = builder.add(&[stream.node], source.clone(), step, write);
     KStream {
         builder: stream.builder.clone(),
         node,
@@ -258,6 +265,7 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
         reuse_key_bytes: false,
         forwards_key_bytes: true,
         partitioner: None,
+        kind: TopicKind::Repartition,
     };
     let write = write_topic(names, topic, plan);
     move |parent, writer| {
@@ -301,11 +309,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             }
         };
         let source: Arc<str> = format!("{}-source", repartition_topic(&topic)).into();
-        let mut node = GraphNode::new(source.clone(), write);
-        // Keeps the optimizer from moving another repartition upstream of this one.
-        node.value_changing = true;
         Self {
-            node: builder.add(&[self.node], node),
+            node: builder.add(&[self.node], source.clone(), Step::ChangesValues, write),
             name: source,
             key_serde: Some(key),
             ..self.clone()
@@ -319,10 +324,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 pub(crate) fn keyed_input<K: 'static, V: 'static>(
     stream: &KStream<K, V>,
     name: &Arc<str>,
-    key: Option<SharedSerde<K>>,
-    value: Option<SharedSerde<V>>,
+    (key, value): (Option<SharedSerde<K>>, Option<SharedSerde<V>>),
+    kind: TopicKind,
 ) -> KStream<K, V> {
-    stream.builder.borrow_mut().keyed_operators.push(name.clone());
     if !stream.repartition_required {
         return stream.clone();
     }
@@ -333,7 +337,7 @@ pub(crate) fn keyed_input<K: 'static, V: 'static>(
     };
     // The nodes are named after the operator, so later generated names need not change.
     let counter = stream.builder.borrow().counter;
-    let input = repartition(stream, name, options, false);
+    let input = repartition(stream, name, options, kind, false);
     stream.builder.borrow_mut().counter = counter;
     input
 }
@@ -387,7 +391,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 .borrow_mut()
                 .invalid_argument(&name, "a topic must have at least one partition");
         }
-        let stream = repartition(self, &name, repartitioned, false);
+        let stream = repartition(self, &name, repartitioned, TopicKind::Repartition, false);
         let mut builder = self.builder.borrow_mut();
         // Several rejections advise this call, so it must not lose records.
         if builder.event_time.exact {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{KStream, Named},
+    topology::Operator,
 };
 
 struct SelectKey<F, K2, V> {
@@ -111,10 +112,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K2, V> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-KEY-SELECT-");
-        self.chain(name, self.new_key(), move |scope, children| SelectKey {
-            name: scope.name().clone(),
-            function: function.clone(),
-            children,
+        self.chain(Operator::select(), name, self.new_key(), move |scope, children| {
+            SelectKey {
+                name: scope.name().clone(),
+                function: function.clone(),
+                children,
+            }
         })
     }
 }

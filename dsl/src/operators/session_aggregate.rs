@@ -8,19 +8,18 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::{Headers, SessionStore, WindowList};
 
 use crate::{
-    engine::{
-        BoxError, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port,
-    },
+    engine::{BoxError, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TaskContext, port},
     stream::factory,
     table::{
         encode, faults,
         output::{Forwarder, WindowPlan},
     },
+    topology::{Declared, operator::Span},
     window::{Emission, EmitStrategy, SessionWindows, Window, Windowed},
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, timing},
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, declare},
     fold::Fold,
 };
 
@@ -66,30 +65,37 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
     merge: Merge<K, A>,
     plan: WindowPlan<K, A>,
     emission: Emission,
-) -> Arc<dyn NodeFactory> {
+) -> Declared {
     let span_ms = windows.gap_ms.saturating_add(windows.grace_ms).saturating_add(1);
-    timing(&plan.store, span_ms, emission, true).of(factory(move |scope| {
-        let late = scope.take_late();
-        let (store, output) = plan.open_session(scope, emission.send_old)?;
-        if emission.strategy == EmitStrategy::OnWindowUpdate && store.is_cached() && !store.keeps_headers() {
-            output.keep_decoded(scope, store.index());
-        }
-        let operator = SessionAggregate {
-            node: scope.name().clone(),
-            windows,
-            fold: fold.clone(),
-            merge: merge.clone(),
-            closed: ClosedWindows::open(scope, &plan.store, emission, (span_ms, windows.grace_ms, 0), None),
-            plan: plan.clone(),
-            store,
-            output,
-            emission,
-            late,
-            buffers: RefCell::default(),
-            replies: scope.context().requests.plan.path.contains(scope.name()),
-        };
-        Ok(port(scope.on_time(operator)))
-    }))
+    let span = Span::Windows {
+        ms: span_ms,
+        has_inclusive_end: true,
+    };
+    (
+        declare(&plan.store, span, emission),
+        factory(move |scope| {
+            let late = scope.take_late();
+            let (store, output) = plan.open_session(scope, emission.send_old)?;
+            if emission.strategy == EmitStrategy::OnWindowUpdate && store.is_cached() && !store.keeps_headers() {
+                output.keep_decoded(scope, store.index());
+            }
+            let operator = SessionAggregate {
+                node: scope.name().clone(),
+                windows,
+                fold: fold.clone(),
+                merge: merge.clone(),
+                closed: ClosedWindows::open(scope, &plan.store, emission, (span_ms, windows.grace_ms, 0), None),
+                plan: plan.clone(),
+                store,
+                output,
+                emission,
+                late,
+                buffers: RefCell::default(),
+                replies: scope.context().requests.plan.path.contains(scope.name()),
+            };
+            Ok(port(scope.on_time(operator)))
+        }),
+    )
 }
 
 impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for SessionAggregate<K, V, A> {

@@ -7,22 +7,21 @@
 //! window, its own left window and its own right window. Windows never start before the epoch, so records with a
 //! timestamp below the time difference share `[0, difference]` as their left window. A record with a null key or value
 //! is dropped and counted.
-use std::{cell::RefCell, sync::Arc};
+use std::cell::RefCell;
 
 use millstream_state::{ListedRow, WindowList};
 
 use crate::{
-    engine::{
-        DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port,
-    },
+    engine::{DropReason, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port},
     serde::SharedSerde,
     stream::factory,
     table::{faults, output::WindowPlan},
+    topology::{Declared, operator::Span},
     window::{Emission, SlidingWindows, Window},
 };
 
 use super::{
-    closed_windows::{ClosedRows, ClosedWindows, WindowOperator, timing},
+    closed_windows::{ClosedRows, ClosedWindows, WindowOperator, declare},
     fold::Fold,
     window_results::{BaseAggregate, WindowResults},
 };
@@ -44,19 +43,26 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
     fold: Fold<K, V, A>,
     plan: WindowPlan<K, A>,
     emission: Emission,
-) -> Arc<dyn NodeFactory> {
+) -> Declared {
     let span_ms = windows.difference_ms.saturating_add(windows.grace_ms).saturating_add(1);
     let times_ms = (span_ms, windows.grace_ms, windows.difference_ms);
-    timing(&plan.store, span_ms, emission, true).of(factory(move |scope| {
-        let operator = SlidingAggregate {
-            windows,
-            value: value.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?,
-            windows_around: RefCell::default(),
-            replies: scope.context().requests.plan.path.contains(scope.name()),
-        };
-        Ok(port(scope.on_time(operator)))
-    }))
+    let span = Span::Windows {
+        ms: span_ms,
+        has_inclusive_end: true,
+    };
+    (
+        declare(&plan.store, span, emission),
+        factory(move |scope| {
+            let operator = SlidingAggregate {
+                windows,
+                value: value.clone(),
+                results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?,
+                windows_around: RefCell::default(),
+                replies: scope.context().requests.plan.path.contains(scope.name()),
+            };
+            Ok(port(scope.on_time(operator)))
+        }),
+    )
 }
 
 /// The record that is being applied to the windows of its key.

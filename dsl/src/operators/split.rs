@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use crate::{
     engine::{BoxError, NodeScope, ProcessResult, Receiver, Record, StreamPort, TaskContext, port, receiver::deliver},
     stream::{KStream, Named, factory},
-    topology::{GraphId, GraphNode, TopologyWriter},
+    topology::{GraphId, Operator, Step, TopologyWriter},
 };
 
 use super::merge::PassThrough;
@@ -92,12 +92,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let rules: &Rules<K, V> = &shared_rules.borrow();
             let (branches, default) = (rules.branches.clone(), rules.default.clone());
             let factory = factory(move |scope| split_port(scope, &branches, default.as_ref()));
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, Operator::split(), factory);
         };
         let node = self
             .builder
             .borrow_mut()
-            .add(&[self.node], GraphNode::new(name.clone(), write));
+            .add(&[self.node], name.clone(), Step::Other, write);
         Branches {
             stream: self.clone(),
             name,
@@ -275,6 +275,8 @@ impl<K: 'static, V: 'static> Branches<K, V> {
             node: self.node,
             ..self.stream.clone()
         };
-        splitter.chain(name, self.stream.same(), |_, children| PassThrough { children })
+        splitter.chain(Operator::map(), name, self.stream.same(), |_, children| PassThrough {
+            children,
+        })
     }
 }

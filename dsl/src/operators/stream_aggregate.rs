@@ -4,13 +4,14 @@
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
+    engine::{DropReason, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     serde::SharedSerde,
     stream::factory,
     table::{
         output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
         store::PutOutcome,
     },
+    topology::{Declared, Operator},
 };
 
 use super::{
@@ -33,8 +34,8 @@ pub(crate) fn stream_aggregate<K: 'static, V: 'static, A: 'static>(
     value: Option<SharedSerde<V>>,
     plan: RowsPlan<K, A>,
     send_old: bool,
-) -> Arc<dyn NodeFactory> {
-    factory(move |scope| {
+) -> Declared {
+    let factory = factory(move |scope| {
         let (rows, output) = plan.open(scope, send_old)?;
         if rows.store.is_cached() && rows.store.is_plain() {
             output.keep_decoded(scope, rows.store.index());
@@ -47,7 +48,8 @@ pub(crate) fn stream_aggregate<K: 'static, V: 'static, A: 'static>(
             output,
             scratch: ScratchCell::default(),
         }))
-    })
+    });
+    (Operator::aggregate(), factory)
 }
 
 impl<K, V, A: 'static> Receiver<K, V> for StreamAggregate<K, V, A> {

@@ -14,9 +14,10 @@ use crate::{
     store::StoreSerdes,
     stream::KStream,
     topology::{
-        GraphNode, Role, StoreBuilder, TopologyWriter,
+        GraphNode, Operator, Step, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
         manifest::{self, Setting, Settings},
+        operator::Time,
     },
     window::JoinWindows,
 };
@@ -353,12 +354,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             joiner: mirrored,
         });
         let store_records = processor(store_records_factory(this_plan.clone(), names.this_store.clone()));
-        let this_windowed = builder.add(&[this.node], GraphNode::new(names.this_windowed.clone(), store_records));
+        let this_windowed = builder.add(&[this.node], names.this_windowed.clone(), Step::Other, store_records);
         let store_records = processor(store_records_factory(other_plan.clone(), names.other_store.clone()));
-        let other_windowed = builder.add(
-            &[other.node],
-            GraphNode::new(names.other_windowed.clone(), store_records),
-        );
+        let other_windowed = builder.add(&[other.node], names.other_windowed.clone(), Step::Other, store_records);
         let self_join = self_join_factory(this_plan.clone());
         let (this_side, other_side) = (side_factory(this_plan), side_factory(other_plan));
         let merge = pass_through::<K, VR>();
@@ -368,21 +366,30 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             writer.copartition(&copartitioned);
             if writer.self_joins.contains(name) {
                 let windowed = std::slice::from_ref(&names.this_windowed);
-                writer.add_processor(name, windowed, self_join.clone());
+                writer.add_processor(
+                    name,
+                    windowed,
+                    Operator::stream_join(Time::Unchanged),
+                    self_join.clone(),
+                );
                 writer.add_store(stores.this.clone(), &[names.this_windowed.clone(), name.clone()]);
                 return;
             }
             let (this, that) = (&names.this_join, &names.other_join);
-            writer.add_processor(this, std::slice::from_ref(&names.this_windowed), this_side.clone());
-            writer.add_processor(that, std::slice::from_ref(&names.other_windowed), other_side.clone());
-            writer.add_processor(name, &[this.clone(), that.clone()], merge.clone());
+            for (side, parent, (operator, factory)) in [
+                (this, &names.this_windowed, this_side.clone()),
+                (that, &names.other_windowed, other_side.clone()),
+            ] {
+                writer.add_processor(side, std::slice::from_ref(parent), operator, factory);
+            }
+            writer.add_processor(name, &[this.clone(), that.clone()], Operator::map(), merge.clone());
             writer.add_store(stores.this.clone(), &[names.this_windowed.clone(), that.clone()]);
             writer.add_store(stores.other.clone(), &[names.other_windowed.clone(), this.clone()]);
             if let Some(waiting) = &stores.waiting {
                 writer.add_store(waiting.clone(), &[this.clone(), that.clone()]);
             }
         };
-        let mut node = GraphNode::new(name, write);
+        let mut node = GraphNode::new(name, Step::Other, write);
         node.joins_null_keys = kind.left_outer || kind.right_outer;
         if let Some((left, right)) = joined.late {
             connect_late(&mut builder, this_windowed, left, &this.sources);
@@ -390,9 +397,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         } else {
             // The optimizer may turn this into a self-join. With streams of late records it must not: they need both
             // sides.
-            node.role = Role::StreamJoin { other_windowed };
+            node.step = Step::StreamJoin { other_windowed };
         }
-        let node = builder.add(&[this.node, other.node], node);
+        let node = builder.add_node(&[this.node, other.node], node);
         KStream { node, ..stream }
     }
 
@@ -447,7 +454,9 @@ fn settings(windows: JoinWindows) -> Settings {
 fn processor(
     factory: Arc<dyn crate::engine::NodeFactory>,
 ) -> impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static {
-    move |name, parents, writer| writer.add_processor(name, parents, factory.clone())
+    move |name, parents, writer| {
+        writer.add_processor(name, parents, Operator::stream_join(Time::Unchanged), factory.clone())
+    }
 }
 
 /// The stores of a join. They are never cached, because a join needs every record.

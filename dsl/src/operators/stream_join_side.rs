@@ -17,11 +17,15 @@ use crate::{
         grace::Grace,
         port,
         receiver::handle_downstream_error,
-        time::{Clock, HasTime, TimedOperator, Timing},
+        time::{Clock, HasTime, TimedOperator},
     },
     serde::{SharedSerde, read_into},
     stream::factory,
     table::{encode, faults, getter},
+    topology::{
+        Declared, Operator,
+        operator::{Span, Time, Timing},
+    },
     window::JoinWindows,
 };
 
@@ -53,7 +57,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
 
 pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     plan: Arc<SidePlan<K, V, VO, VR>>,
-) -> Arc<dyn NodeFactory> {
+) -> Declared {
     let JoinWindows {
         before_ms,
         after_ms,
@@ -62,12 +66,10 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     } = plan.windows;
     let timing = Timing {
         store: plan.left_store.clone(),
-        span_ms: Some(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
+        span: Span::Fixed(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
         holds: plan.unmatched_store.is_some(),
-        is_window: false,
-        has_inclusive_end: false,
     };
-    timing.of(factory(move |scope| {
+    let factory = factory(move |scope| {
         let waiting = match &plan.unmatched_store {
             Some(name) => Some(UnmatchedStore {
                 node: scope.name().clone(),
@@ -90,7 +92,8 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             JoinSide::Left => port(scope.on_time(side)),
             JoinSide::Right => port(side),
         })
-    }))
+    });
+    (Operator::stream_join(Time::Clock(timing)), factory)
 }
 
 /// The initial and the maximum number of waiting rows per read.

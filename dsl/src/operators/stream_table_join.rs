@@ -11,7 +11,7 @@ use crate::{
     serde::SharedSerde,
     stream::{KStream, factory},
     table::KTable,
-    topology::{GraphNode, JoinTopic, TopologyWriter},
+    topology::{GraphNode, JoinTopic, Operator, Step, TopologyWriter, operator::Time},
 };
 
 use super::{
@@ -271,9 +271,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     None => Ok(port(join)),
                 }
             });
-            let factory: Arc<dyn crate::engine::NodeFactory> = Arc::new(crate::engine::factory::ObservesOrder(factory));
-            let timed = in_buffer.as_ref().map(|buffer| buffer.timing().of(factory.clone()));
-            writer.add_processor(name, parents, timed.unwrap_or(factory));
+            let time = (in_buffer.as_ref()).map_or(Time::Unchanged, |buffer| Time::Clock(buffer.timing()));
+            writer.add_processor(name, parents, Operator::lookup(time), factory);
             if let Some(buffer) = &in_buffer {
                 buffer.write(name, &view.stores, writer);
             }
@@ -283,9 +282,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 .extend(own_updates.map(|own| (name.clone(), Some(own))));
             writer.copartition(&copartitioned);
         };
-        let mut node = GraphNode::new(name.clone(), write);
+        let mut node = GraphNode::new(name.clone(), Step::Other, write);
         node.joins_null_keys = left;
-        let mut result = stream.derived(builder.add(&[stream.node], node), name, stream.new_value());
+        let mut result = stream.derived(builder.add_node(&[stream.node], node), name, stream.new_value());
         (result.key_serde, result.sources) = (key_serde, Arc::new(sources));
         result
     }

@@ -18,7 +18,7 @@ use crate::{
         TableReceiver, TaskContext,
         backfill::{BackfillSwitch, SwitchPosition, TableRole},
         table_port,
-        time::{Clock, HasTime, TimedOperator, Timing},
+        time::{Clock, HasTime, TimedOperator},
     },
     options::{Bounds, Suppressed, Until, WhenFull},
     serde::{SharedSerde, write_key},
@@ -30,9 +30,10 @@ use crate::{
         view::{Lineage, TableView},
     },
     topology::{
-        Builder, EventTime, GraphNode, Hazard, Risk, StoreBuilder, TopologyWriter,
+        Builder, EventTime, Hazard, Operator, Risk, Step, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
         manifest::{Kind, ON_WINDOW_CLOSE, Setting, Settings},
+        operator::{Span, Timing},
     },
 };
 
@@ -385,10 +386,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
             let built = store_builder(&store, &rule).with_keys(keys);
             let factory = suppress_factory(store.clone(), rule.clone(), serdes.clone());
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, declare(store.clone(), &rule), factory);
             writer.add_store(built, std::slice::from_ref(name));
         };
-        let node = builder.add(&[self.node], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[self.node], name.clone(), Step::Other, write);
         // Kafka Streams treats the table as its own source, and so does not require co-partitioning for downstream
         // joins.
         if !self.sources.contains(&self.name) {
@@ -404,6 +405,15 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             ..self.clone()
         }
     }
+}
+
+fn declare<K>(store: Arc<str>, rule: &SuppressRule<K>) -> Operator {
+    let span = match rule.until {
+        Until::TimeLimit(_) => Span::Fixed(rule.wait_ms),
+        Until::WindowCloses(_) => Span::UpstreamWindows,
+    };
+    let holds = true;
+    Operator::suppress(Timing { store, span, holds })
 }
 
 fn warn_of_retractions(writer: &mut TopologyWriter, name: &Arc<str>, needs_old_values: bool) {
@@ -422,15 +432,7 @@ fn suppress_factory<K: 'static, V: 'static>(
     rule: Arc<SuppressRule<K>>,
     serdes: Arc<Serdes<K, V>>,
 ) -> Arc<dyn NodeFactory> {
-    let span_ms = matches!(rule.until, Until::TimeLimit(_)).then_some(rule.wait_ms);
-    let timing = Timing {
-        store: store.clone(),
-        span_ms,
-        holds: true,
-        is_window: false,
-        has_inclusive_end: false,
-    };
-    timing.of(factory(move |scope| {
+    factory(move |scope| {
         let buffer = getter::suppress(scope, &store)?;
         // Kafka Streams forwards the old value of the last update, which no operator downstream has seen. With
         // `EventTime` settings, forward the value from before the first buffered update instead.
@@ -463,7 +465,7 @@ fn suppress_factory<K: 'static, V: 'static>(
             buffers: RefCell::default(),
         };
         Ok(table_port(scope.on_time(operator)))
-    }))
+    })
 }
 
 /// As in Kafka Streams, a given name does not advance the name counter.

@@ -4,10 +4,11 @@
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{BoxError, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port},
+    engine::{BoxError, ProcessError, ProcessResult, Receiver, Record, TaskContext, port},
     serde::GroupedChange,
     stream::factory,
     table::output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
+    topology::{Declared, Operator},
 };
 
 use super::{
@@ -50,8 +51,8 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
     fold: TableFold<K, V, A>,
     plan: RowsPlan<K, A>,
     send_old: bool,
-) -> Arc<dyn NodeFactory> {
-    factory(move |scope| {
+) -> Declared {
+    let factory = factory(move |scope| {
         let (rows, output) = plan.open(scope, send_old)?;
         let (node, fold) = (scope.name().clone(), fold.clone());
         Ok(port(TableAggregate {
@@ -62,7 +63,8 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
             scratch: ScratchCell::default(),
             has_warned: Cell::new(false),
         }))
-    })
+    });
+    (Operator::map(), factory)
 }
 
 impl<K, V, A> TableAggregate<K, V, A> {

@@ -17,7 +17,7 @@ use crate::{
         output::{OldValue, Output},
         view::{Derive, DerivedView},
     },
-    topology::{GraphNode, TopologyWriter},
+    topology::{Operator, Step, TopologyWriter},
 };
 
 type Predicate<K, V> = Arc<dyn Fn(&K, &V) -> Result<bool, BoxError> + Send + Sync>;
@@ -240,12 +240,12 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                     emitted: EmittedKeys::open(scope, emitted.as_deref())?,
                 }))
             });
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, Operator::map(), factory);
             if let Some(planned) = &planned {
                 writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             }
         };
-        let node = builder.add(&[self.node], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[self.node], name.clone(), Step::Other, write);
         self.derived((node, name), (key_serde, value_serde), materialized.name.clone(), view)
     }
 }

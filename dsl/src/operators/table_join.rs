@@ -21,7 +21,7 @@ use crate::{
         output::{OldValue, Output, RowsPlan},
         view::{Lineage, TableView},
     },
-    topology::{GraphNode, TopologyWriter},
+    topology::{Operator, Step, TopologyWriter},
 };
 
 /// Joins this side's row with the other side's. At least one is present.
@@ -605,7 +605,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 right.factory.clone(),
                 joiner.clone(),
             );
-            writer.add_processor(&this_name, std::slice::from_ref(this_parent), this);
+            writer.add_processor(&this_name, std::slice::from_ref(this_parent), Operator::map(), this);
             let that = side_factory(
                 (other_side, true),
                 versioned.1,
@@ -613,7 +613,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 left.factory.clone(),
                 mirrored,
             );
-            writer.add_processor(&other_name, std::slice::from_ref(other_parent), that);
+            writer.add_processor(&other_name, std::slice::from_ref(other_parent), Operator::map(), that);
             let plan = planned.as_ref().map(|p| p.plan.clone());
             // Generated names change when other operators are added, so an unnamed join is identified by its tables'
             // stores.
@@ -638,7 +638,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                     checks_omissions,
                 }))
             });
-            writer.add_processor(name, &[this_name.clone(), other_name.clone()], merge);
+            writer.add_processor(name, &[this_name.clone(), other_name.clone()], Operator::map(), merge);
             for store in &right.stores {
                 writer.connect(&this_name, store);
             }
@@ -651,7 +651,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             writer.copartition(&copartitioned);
             writer.warn_about_joined_views(name);
         };
-        let node = builder.add(&[self.node, other.node], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[self.node, other.node], name.clone(), Step::Other, write);
         KTable {
             builder: self.builder.clone(),
             node,

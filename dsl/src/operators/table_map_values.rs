@@ -17,7 +17,7 @@ use crate::{
         output::{OldValue, Output},
         view::{Derive, DerivedView},
     },
-    topology::{GraphNode, TopologyWriter, emitted::Retraction},
+    topology::{Operator, Step, TopologyWriter, emitted::Retraction},
 };
 
 const PREFIX: &str = "KTABLE-MAPVALUES-";
@@ -276,7 +276,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 let mapping = make(scope)?;
                 Ok(table_port(TableMapValues { mapping, output }))
             });
-            writer.add_processor(name, parents, factory);
+            writer.add_processor(name, parents, Operator::map(), factory);
             if only_maps {
                 writer.retractions.insert(name.clone(), Retraction::Maps);
             }
@@ -290,7 +290,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             }
         };
-        let node = builder.add(&[self.node], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[self.node], name.clone(), Step::Other, write);
         self.derived((node, name), (key_serde, value_serde), materialized.name.clone(), view)
     }
 }

@@ -18,7 +18,7 @@ use crate::{
         output::{Forwarder, OpenRows, Rows, RowsPlan, Scratch, ScratchCell},
         store::PutOutcome,
     },
-    topology::{Builder, GraphNode, Hazard, SourceTopics, StoreSource, TopologyWriter, node::Role},
+    topology::{Builder, Hazard, Operator, SourceTopics, Step, StoreSource, TopologyWriter},
 };
 
 type UnwrapNullable<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
@@ -286,14 +286,9 @@ impl StreamsBuilder {
             }
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
-            writer.add_processor(
-                name,
-                std::slice::from_ref(&input),
-                topic_rows(plan, state.send_old.get()),
-            );
-            if repartition.is_some() {
-                writer.set_role(name, Role::ToTable);
-            }
+            let operator = repartition.as_ref().map_or(Operator::map(), |_| Operator::to_table());
+            let rows = topic_rows(plan, state.send_old.get());
+            writer.add_processor(name, std::slice::from_ref(&input), operator, rows);
             if stored {
                 let mut store = planned.store.clone();
                 let reuse = is_replayable && writer.config.optimizations.reuse_table_source_topics;
@@ -308,7 +303,7 @@ impl StreamsBuilder {
                 writer.add_store(store, std::slice::from_ref(name));
             }
         };
-        let node = builder.add(&[Builder::ROOT], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[Builder::ROOT], name.clone(), Step::Other, write);
         KTable {
             builder: self.inner.clone(),
             node,
@@ -434,13 +429,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
             let rows = table_source(key.clone(), value.clone(), plan, state.send_old.get());
-            writer.add_processor(name, parents, rows);
-            writer.set_role(name, Role::ToTable);
+            writer.add_processor(name, parents, Operator::to_table(), rows);
             if stored {
                 writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             }
         };
-        let node = builder.add(&[parent.node], GraphNode::new(name.clone(), write));
+        let node = builder.add(&[parent.node], name.clone(), Step::Other, write);
         KTable {
             builder: self.builder.clone(),
             node,

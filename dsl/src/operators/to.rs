@@ -4,7 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::BoxError,
     stream::{KStream, Outgoing, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pair},
-    topology::{GraphNode, SinkTarget, TopologyWriter},
+    topology::{Operator, SinkTarget, Step, TopologyWriter},
 };
 
 impl<K: 'static, V: 'static> KStream<K, V> {
@@ -108,7 +108,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .as_ref()
             .filter(|_| !(is_internal && builder.event_time.exact));
         let value = builder.resolve_serde(&name, produced.value.as_ref(), inherited);
-        builder.opt_in(&name, produced.takes_history);
         drop(builder);
         let input = self.exact_input(&name, Some(&key), Some(&value));
         let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
@@ -117,6 +116,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             (Some(_), "") => SinkTarget::Dynamic("topic-fn".into()),
             (Some(_), description) => SinkTarget::Dynamic(description.into()),
         };
+        let operator = Operator::output(&target, produced.takes_history);
         let options = SinkOptions {
             key,
             value,
@@ -128,7 +128,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let factory = sink_factory(options);
         let is_rekeyed = input.is_scattered();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_sink(name, target.clone(), parents, factory.clone());
+            writer.add_sink(name, target.clone(), parents, operator.clone(), factory.clone());
             if is_internal && !writer.event_time.exact {
                 writer.warn_about_internal_format(name);
             }
@@ -136,8 +136,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 writer.rekeyed_outputs.insert(topic.clone());
             }
         };
-        self.builder
-            .borrow_mut()
-            .add(&[input.node], GraphNode::new(name, write));
+        self.builder.borrow_mut().add(&[input.node], name, Step::Other, write);
     }
 }

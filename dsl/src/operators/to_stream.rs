@@ -6,7 +6,7 @@ use crate::{
     serde::{OptionSerde, SharedSerde},
     stream::{KStream, Named, factory},
     table::KTable,
-    topology::{GraphNode, TopologyWriter, node::Role},
+    topology::{Operator, Step, TopologyWriter},
 };
 
 struct ToStream<K, V> {
@@ -71,13 +71,12 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
             Ok(port)
         });
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, factory.clone());
-            writer.set_role(name, Role::ToStream);
+            writer.add_processor(name, parents, Operator::to_stream(), factory.clone());
         };
         let node = self
             .builder
             .borrow_mut()
-            .add(&[self.node], GraphNode::new(name.clone(), write));
+            .add(&[self.node], name.clone(), Step::Other, write);
         let value = self
             .value_serde
             .clone()

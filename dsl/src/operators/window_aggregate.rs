@@ -2,21 +2,20 @@
 //!
 //! A record with a null key is dropped and counted; null values are aggregated. A closed window accepts no more
 //! records. A late record is counted as dropped once for each closed window that it belongs to.
-use std::{cell::RefCell, sync::Arc};
+use std::cell::RefCell;
 
 use millstream_state::Headers;
 
 use crate::{
-    engine::{
-        DropReason, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port,
-    },
+    engine::{DropReason, KeyReuse, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     stream::factory,
     table::{faults, output::WindowPlan},
+    topology::{Declared, operator::Span},
     window::{Emission, SharedWindows, Window},
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, timing},
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, declare},
     fold::Fold,
     window_results::{BaseAggregate, WindowResults},
 };
@@ -32,7 +31,7 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     fold: Fold<K, V, A>,
     mut plan: WindowPlan<K, A>,
     emission: Emission,
-) -> Arc<dyn NodeFactory> {
+) -> Declared {
     let size_ms = windows.size_ms();
     plan.windows = Some(windows.clone());
     let span_ms = if windows.closes() {
@@ -41,14 +40,24 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
         0
     };
     let times_ms = (span_ms, windows.grace_ms(), size_ms.saturating_sub(1));
-    timing(&plan.store, span_ms, emission, false).of(factory(move |scope| {
-        let operator = WindowAggregate {
-            windows: windows.clone(),
-            results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?.keeping_decoded(scope),
-            stored: RefCell::default(),
-        };
-        Ok(port(scope.on_time(operator)))
-    }))
+    let span = match windows.closes() {
+        true => Span::Windows {
+            ms: span_ms,
+            has_inclusive_end: false,
+        },
+        false => Span::UnlimitedWindows,
+    };
+    (
+        declare(&plan.store, span, emission),
+        factory(move |scope| {
+            let operator = WindowAggregate {
+                windows: windows.clone(),
+                results: WindowResults::open(scope, &fold, &plan, emission, times_ms)?.keeping_decoded(scope),
+                stored: RefCell::default(),
+            };
+            Ok(port(scope.on_time(operator)))
+        }),
+    )
 }
 
 impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for WindowAggregate<K, V, A> {

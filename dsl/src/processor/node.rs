@@ -277,7 +277,7 @@ where
     V2: 'static,
     P: Processor<K, V, K2, V2> + 'static,
 {
-    let make = factory(move |scope: &mut NodeScope<'_>| -> Result<AnyPort, Box<ProcessError>> {
+    factory(move |scope: &mut NodeScope<'_>| -> Result<AnyPort, Box<ProcessError>> {
         let mut connections = ProcessorConnections::<K2, V2>::new(scope)?;
         let timers = Timers::<K>::open(scope)?;
         connections.timers = timers.clone().map(|timers| -> Rc<dyn Any> { timers });
@@ -292,8 +292,7 @@ where
             });
         }
         Ok(port::<K, V>(ProcessorNode(node)))
-    });
-    Arc::new(crate::engine::factory::ObservesOrder(make))
+    })
 }
 
 impl<K, V, K2, V2, P> RunningProcessor<K, V, K2, V2, P>

@@ -4,10 +4,7 @@ use millstream_state::StoreKind;
 use super::{composite::key_of, timers::split};
 use crate::{
     serde::framing::Reader,
-    topology::{
-        Topology,
-        node::{Role, store_users},
-    },
+    topology::{Topology, node::store_owner, operator::Requests},
 };
 
 /// Extracts the record key from `logged`, a key in the store's changelog. The caller uses the record key to check
@@ -21,11 +18,12 @@ pub fn record_key(topology: &Topology, store: &str, logged: &[u8]) -> Option<Vec
     if store.assembler.is_some() {
         return key_of(logged);
     }
-    let (nodes, name) = (&topology.inner.nodes, &store.spec.name);
-    if store.mover.is_some() && store_users(nodes, name).any(|n| nodes[n].role == Role::Requests) {
+    let nodes = &topology.inner.nodes;
+    let owner = store_owner(nodes, &store.spec.name).map(|n| &nodes[n]);
+    if let Some(owner) = owner.filter(|owner| store.mover.is_some() && owner.stores_replies()) {
         // A request ID is followed by the record key. Replies lack that key, and follow their IDs.
         let mut row = Reader(logged);
-        let has_key = name.ends_with("-request-ids") && row.bytes().is_ok() && !row.is_empty();
+        let has_key = owner.operator.requests == Requests::Admits && row.bytes().is_ok() && !row.is_empty();
         return has_key.then(|| row.0.to_vec());
     }
     store.keys.as_ref().filter(|keys| keys.codec.is_unique())?;

@@ -7,7 +7,8 @@ use crate::{
     serde::{DefaultSerde, Serde},
     store::Store,
     topology::{
-        BuildError, Builder, BuilderRef, CallSite, EventTime, GraphNode, Risk, Topology, TopologyConfig, TopologyWriter,
+        BuildError, Builder, BuilderRef, CallSite, EventTime, Operator, Risk, Step, Topology, TopologyConfig,
+        TopologyWriter,
     },
 };
 
@@ -227,7 +228,7 @@ impl StreamsBuilder {
                 topic.write(&source_name, &stored_key, writer);
             }
         };
-        let node = inner.add(&[Builder::ROOT], GraphNode::new(name.clone(), write));
+        let node = inner.add(&[Builder::ROOT], name.clone(), Step::Other, write);
         let types = std::any::type_name::<(K, V)>();
         inner.stream_sources.push(crate::topology::StreamSource {
             node,
@@ -289,7 +290,7 @@ impl StreamsBuilder {
                 writer.add_store(store.clone(), &[]);
             }
         };
-        inner.add(&[Builder::ROOT], GraphNode::new(name, write));
+        inner.add(&[Builder::ROOT], name, Step::Other, write);
     }
 
     /// Adds a global store, which every instance fills from all partitions of a topic with a custom processor. It has
@@ -368,9 +369,14 @@ impl StreamsBuilder {
         let processor = process_node::<K, V, (), (), P>(supplier);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             let source = (&source_name, source.clone());
-            writer.add_global(store.clone(), &topic, source, (name, processor.clone()));
+            writer.add_global(
+                store.clone(),
+                &topic,
+                source,
+                (name, Operator::store_processor(), processor.clone()),
+            );
         };
-        inner.add(&[Builder::ROOT], GraphNode::new(name, write));
+        inner.add(&[Builder::ROOT], name, Step::Other, write);
     }
 
     /// Makes `build` reject generated names for stores and internal topics. Kafka Streams:

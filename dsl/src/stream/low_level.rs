@@ -6,7 +6,7 @@ use crate::{
     processor::{Processor, process_node},
     serde::Serde,
     store::Store,
-    topology::{BuildError, Builder, SinkTarget, Topology, TopologyWriter},
+    topology::{BuildError, Builder, Operator, SinkTarget, Topology, TopologyWriter},
 };
 
 use super::{Consumed, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pair};
@@ -195,7 +195,8 @@ impl TopologyBuilder {
         P: Processor<K, V, K2, V2> + 'static,
     {
         let node = process_node::<K, V, K2, V2, P>(supplier);
-        self.writer.add_processor(&name.into(), &to_arc_names(parents), node);
+        self.writer
+            .add_processor(&name.into(), &to_arc_names(parents), Operator::processor(None), node);
     }
     /// Adds a sink downstream of `parents`.
     ///
@@ -270,7 +271,7 @@ impl TopologyBuilder {
         let name: Arc<str> = name.into();
         let key = self.serdes.resolve_serde(&name, produced.key.as_ref(), None);
         let value = self.serdes.resolve_serde(&name, produced.value.as_ref(), None);
-        self.serdes.opt_in(&name, produced.takes_history);
+        let operator = Operator::output(&target, produced.takes_history);
         let options = SinkOptions {
             key,
             value,
@@ -281,7 +282,7 @@ impl TopologyBuilder {
             partitioner: produced.partitioner,
         };
         self.writer
-            .add_sink(&name, target, &to_arc_names(parents), sink_factory(options));
+            .add_sink(&name, target, &to_arc_names(parents), operator, sink_factory(options));
     }
     /// Adds a store and connects it to `processors`. A duplicate name is a build error.
     ///
@@ -406,8 +407,12 @@ impl TopologyBuilder {
         let consumed = consumed.into().into_global_source();
         let (source, store) = (Arc::<str>::from(source), store.resolve(&mut self.serdes));
         if let Some((topic, factory)) = consumed.single(&source, &mut self.serdes) {
-            self.writer
-                .add_global(store, &topic, (&source, factory), (&processor.into(), node));
+            self.writer.add_global(
+                store,
+                &topic,
+                (&source, factory),
+                (&processor.into(), Operator::store_processor(), node),
+            );
         }
     }
     /// Adds a store filled from a topic that also serves as its changelog. Only `processor` may write it.
@@ -457,8 +462,12 @@ impl TopologyBuilder {
         let consumed: Consumed<K, V> = consumed.into();
         let (source, store) = (Arc::<str>::from(source), store.resolve(&mut self.serdes));
         if let Some((topic, factory)) = consumed.single(&source, &mut self.serdes) {
-            self.writer
-                .add_read_only(store, &topic, (&source, factory), (&processor.into(), node));
+            self.writer.add_read_only(
+                store,
+                &topic,
+                (&source, factory),
+                (&processor.into(), Operator::store_processor(), node),
+            );
         }
     }
     /// Validates and returns the immutable topology.

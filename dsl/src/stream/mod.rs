@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     engine::{Children, NodeScope, Receiver, port},
     serde::SharedSerde,
-    topology::{BuilderRef, GraphId, GraphNode, TopologyWriter, node::Role},
+    topology::{BuilderRef, GraphId, Operator, Step, TopologyWriter},
 };
 
 pub(crate) use crate::engine::factory::factory;
@@ -76,8 +76,7 @@ impl<K, V> std::fmt::Debug for KStream<K, V> {
 pub(crate) struct Derived<K, V> {
     pub(crate) key_serde: Option<SharedSerde<K>>,
     pub(crate) value_serde: Option<SharedSerde<V>>,
-    pub(crate) key_changing: bool,
-    pub(crate) value_changing: bool,
+    pub(crate) step: Step,
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
@@ -101,29 +100,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 
     /// Adds the operator that `make` creates downstream of this stream.
     #[track_caller]
-    pub(crate) fn chain<K2, V2, N>(
+    pub(crate) fn chain<K2: 'static, V2: 'static, N: Receiver<K, V> + 'static>(
         &self,
-        name: Arc<str>,
-        derived: Derived<K2, V2>,
-        make: impl Fn(&mut NodeScope<'_>, Children<K2, V2>) -> N + Send + Sync + 'static,
-    ) -> KStream<K2, V2>
-    where
-        K2: 'static,
-        V2: 'static,
-        N: Receiver<K, V> + 'static,
-    {
-        let role = if derived.key_changing {
-            Role::Selects
-        } else {
-            Role::Other
-        };
-        self.chain_as(role, name, derived, make)
-    }
-
-    #[track_caller]
-    pub(crate) fn chain_as<K2: 'static, V2: 'static, N: Receiver<K, V> + 'static>(
-        &self,
-        role: Role,
+        operator: Operator,
         name: Arc<str>,
         derived: Derived<K2, V2>,
         make: impl Fn(&mut NodeScope<'_>, Children<K2, V2>) -> N + Send + Sync + 'static,
@@ -133,13 +112,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             Ok(port(make(scope, children)))
         });
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, factory.clone());
-            writer.set_role(name, role);
+            writer.add_processor(name, parents, operator.clone(), factory.clone());
         };
-        let mut node = GraphNode::new(name.clone(), write);
-        node.key_changing = derived.key_changing;
-        node.value_changing = derived.value_changing;
-        let id = self.builder.borrow_mut().add(&[self.node], node);
+        let id = self
+            .builder
+            .borrow_mut()
+            .add(&[self.node], name.clone(), derived.step.clone(), write);
         self.derived(id, name, derived)
     }
 
@@ -152,39 +130,35 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             key_serde: derived.key_serde,
             value_serde: derived.value_serde,
             sources: self.sources.clone(),
-            repartition_required: self.repartition_required || derived.key_changing,
+            repartition_required: self.repartition_required || matches!(derived.step, Step::ChangesKeys),
         }
     }
     pub(crate) fn same(&self) -> Derived<K, V> {
         Derived {
             key_serde: self.key_serde.clone(),
             value_serde: self.value_serde.clone(),
-            key_changing: false,
-            value_changing: false,
+            step: Step::Other,
         }
     }
     pub(crate) fn new_value<V2>(&self) -> Derived<K, V2> {
         Derived {
             key_serde: self.key_serde.clone(),
             value_serde: None,
-            key_changing: false,
-            value_changing: true,
+            step: Step::ChangesValues,
         }
     }
     pub(crate) fn new_key<K2>(&self) -> Derived<K2, V> {
         Derived {
             key_serde: None,
             value_serde: self.value_serde.clone(),
-            key_changing: true,
-            value_changing: false,
+            step: Step::ChangesKeys,
         }
     }
     pub(crate) fn new_both<K2, V2>() -> Derived<K2, V2> {
         Derived {
             key_serde: None,
             value_serde: None,
-            key_changing: true,
-            value_changing: false,
+            step: Step::ChangesKeys,
         }
     }
 }

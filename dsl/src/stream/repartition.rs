@@ -4,7 +4,7 @@ use std::sync::Arc;
 use super::{Consumed, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory};
 use crate::{
     serde::SharedSerde,
-    topology::{InternalTopic, SinkTarget, SourceTopics, TopologyWriter, node::Role},
+    topology::{InternalTopic, Operator, SinkTarget, SourceTopics, TopicKind, TopologyWriter},
 };
 
 /// Its names derive from the source topic, so that it changes no generated name.
@@ -65,10 +65,15 @@ impl<K: 'static, V: 'static> InputRepartition<K, V> {
             format!("{}-sink", self.topic.name),
             SinkTarget::Internal(self.topic.clone()),
         );
-        writer.add_sink(&name.into(), target, std::slice::from_ref(parent), sink);
+        writer.add_sink(
+            &name.into(),
+            target,
+            std::slice::from_ref(parent),
+            Operator::map(),
+            sink,
+        );
         let source = source_factory(self.key.clone(), self.value.clone(), TimestampExtractor::Record);
-        writer.add_source(&self.source, SourceTopics::Internal(self.topic.clone()), None, source);
-        writer.set_role(&self.source, Role::InputRepartition);
+        writer.add_reader(&self.source, self.topic.clone(), TopicKind::Input, source);
         writer.partitioned_by(&self.source, stored_key);
         // The operators keep the ID of their sub-topology, and with it their local state.
         writer.added_sources.push(parent.clone());

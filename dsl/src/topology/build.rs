@@ -17,7 +17,6 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         history: builder.history.clone(),
         wrapper: builder.wrapper.clone(),
         source_aliases: builder.source_aliases.clone(),
-        keyed_operators: builder.keyed_operators.clone(),
         kept_null_keys: builder.kept_null_keys.iter().cloned().collect(),
         source_serdes: builder.source_serdes.clone(),
         generated_names: builder.generated_names.clone(),
@@ -107,7 +106,7 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
 fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&TopologyWriter>) {
     let mut written = vec![false; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes[id.0].priority, id);
-    let mut queue = BTreeSet::from([priority(Builder::ROOT)]);
+    let mut queue = BTreeSet::from_iter(builder.nodes.first().map(|_| priority(Builder::ROOT)));
     while let Some((_, id)) = queue.pop_first() {
         let node = &builder.nodes[id.0];
         let ready = node.parents.iter().all(|p| written.get(p.0).copied().unwrap_or(true));

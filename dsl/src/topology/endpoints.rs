@@ -1,11 +1,7 @@
 //! Lists the topics that a topology reads and writes, with their serdes and purposes.
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    Subtopology, TopicRef, Topology,
-    node::{NodeKind, Role},
-    source_errors::own_errors,
-};
+use super::{Subtopology, TopicKind, TopicRef, Topology, node::NodeKind, source_errors::own_errors};
 use crate::serde::TopicSerdes;
 
 /// A topic or pattern that the topology reads. Not a stable interface.
@@ -63,23 +59,26 @@ impl Topology {
 
     /// Returns the sub-topologies that consist of a reply store, each with its topic of retries.
     pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
-        self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
-            // Sources are sorted by name, so the `-retries` topic is the last.
-            [.., TopicRef::Internal(_), retries @ TopicRef::Internal(topic)]
-                if topic.name.ends_with("-retries-repartition") =>
-            {
-                let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);
-                has_replies.then_some((part.id, retries))
-            }
-            _ => None,
-        })
+        self.topics_of_kind(TopicKind::Retries)
+            .map(|(topic, part)| (part.id, topic))
     }
 
     /// Returns the topics that `Consumed::repartition` adds, each with the sub-topology that reads it.
     pub fn input_repartitions(&self) -> impl Iterator<Item = (TopicRef, &Subtopology)> {
+        self.topics_of_kind(TopicKind::Input)
+            .map(|(topic, part)| (topic.clone(), part))
+    }
+
+    fn topics_of_kind(&self, kind: TopicKind) -> impl Iterator<Item = (&TopicRef, &Subtopology)> {
         let nodes = self.inner.nodes.iter().enumerate();
-        let sources = nodes.filter(|(_, node)| node.role == Role::InputRepartition);
-        sources.filter_map(|(index, node)| node.source_topics().pop().zip(self.inner.subtopology_of(index)))
+        let sources = nodes.filter(move |(_, node)| node.topic_kind() == Some(kind));
+        sources.filter_map(|(index, node)| {
+            let part = self.inner.subtopology_of(index)?;
+            Some((
+                part.sources.iter().find(|topic| node.source_topics().contains(topic))?,
+                part,
+            ))
+        })
     }
 
     /// Returns whether a repartition topic is partitioned by input bytes.

@@ -11,22 +11,26 @@ pub(crate) struct GraphId(pub(crate) usize);
 /// Writes a logical node as nodes of the topology. It receives the node's name and the names of its parents.
 pub(crate) type WriteNode = Box<dyn Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter)>;
 
-/// The role of a node in optimization.
-pub(crate) enum Role {
-    /// No special role.
-    Plain,
+/// What the optimizer must know to move a repartition topic upstream of a node, or to remove the node.
+#[derive(Clone)]
+pub(crate) enum Step {
+    /// A repartition topic may move upstream of it, as in Kafka Streams.
+    Other,
+    ChangesKeys,
+    /// It changes values or types, or must stay upstream of later repartition topics for another reason.
+    ChangesValues,
+    Merges,
     /// A repartition topic with its sink and source.
     Repartition(RepartitionRole),
     /// A stream-stream join. `other_windowed` is the node that stores the records of its other side.
-    StreamJoin { other_windowed: GraphId },
+    StreamJoin {
+        other_windowed: GraphId,
+    },
 }
 
 pub(crate) struct GraphNode {
     /// The name of the topology node whose output the children receive.
     pub(crate) name: Arc<str>,
-    pub(crate) key_changing: bool,
-    pub(crate) value_changing: bool,
-    pub(crate) merge: bool,
     /// Whether the node is a join that emits results for null keys. Upstream repartition topics must keep such records.
     pub(crate) joins_null_keys: bool,
     /// For a windowed aggregation, how long after its end a window can still change, in milliseconds.
@@ -39,17 +43,17 @@ pub(crate) struct GraphNode {
     pub(crate) removed: bool,
     /// Among the nodes whose parents have been written, the node with the lowest priority is written first.
     pub(crate) priority: usize,
-    pub(crate) role: Role,
+    pub(crate) step: Step,
     pub(super) site: CallSite,
 }
 impl GraphNode {
-    /// Creates a node that neither changes keys nor merges.
-    pub(crate) fn new(name: Arc<str>, write: impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static) -> Self {
+    pub(crate) fn new(
+        name: Arc<str>,
+        step: Step,
+        write: impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static,
+    ) -> Self {
         Self {
             name,
-            key_changing: false,
-            value_changing: false,
-            merge: false,
             joins_null_keys: false,
             grace_ms: None,
             parents: Vec::new(),
@@ -58,7 +62,7 @@ impl GraphNode {
             write_repartitioned: None,
             removed: false,
             priority: 0,
-            role: Role::Plain,
+            step,
             site: CallSite::default(),
         }
     }

@@ -2,13 +2,15 @@
 use std::sync::Arc;
 
 use super::{
-    BuildError, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter, describe, fingerprint,
+    BuildError, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
+    analysis::flow::Flow,
+    describe, fingerprint,
     java_hash::java_set_order,
     node::{Node, NodeKind, reachable, store_users},
     writer::Copartition,
 };
 
-pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildError> {
+pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Result<Topology, BuildError> {
     let mut groups = components(&writer.nodes);
     groups.sort_by_key(|members| writer.added_sources.contains(&writer.nodes[members[0]].name));
     let mut subtopologies = Vec::new();
@@ -23,7 +25,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Result<Topology, BuildErro
     }
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
-    let analysis = super::Analysis::new(&mut writer, &mut subtopologies);
+    let analysis = super::Analysis::new(&mut writer, &mut subtopologies, flows);
     if !writer.violations.is_empty() {
         let violations = writer.violations;
         return Err(BuildError { violations });

@@ -13,8 +13,16 @@ pub(crate) struct Hazard {
     /// The problem and the code that fixes it.
     text: String,
     risk: Option<Risk>,
-    warns: bool,
+    /// What it is under `StreamsBuilder::new`.
+    severity: Severity,
     site: CallSite,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Severity {
+    Ordinary,
+    Warning,
+    Error,
 }
 
 impl Hazard {
@@ -24,7 +32,7 @@ impl Hazard {
             name: name.clone(),
             text: text.into(),
             risk: None,
-            warns: true,
+            severity: Severity::Warning,
             site: CallSite::caller(),
         }
     }
@@ -33,7 +41,15 @@ impl Hazard {
     #[track_caller]
     pub(crate) fn if_exact(name: &Arc<str>, text: impl Into<String>) -> Self {
         Self {
-            warns: false,
+            severity: Severity::Ordinary,
+            ..Self::new(name, text)
+        }
+    }
+
+    /// Creates a hazard that `new()` rejects too.
+    pub(super) fn error(name: &Arc<str>, text: impl Into<String>) -> Self {
+        Self {
+            severity: Severity::Error,
             ..Self::new(name, text)
         }
     }
@@ -47,8 +63,8 @@ impl Hazard {
 
     fn to_violation(&self, writer: &TopologyWriter) -> Violation {
         let message = match self.risk {
-            Some(risk) => risk.offer(&self.text),
-            None => self.text.clone(),
+            Some(risk) if writer.event_time.exact => risk.offer(&self.text),
+            _ => self.text.clone(),
         };
         let site = self.site.or(writer.sites.get(&self.name).copied());
         site.to_violation(ViolationKind::Topology, &self.name, message)
@@ -56,17 +72,19 @@ impl Hazard {
 }
 
 impl TopologyWriter {
-    /// Returns the warnings, or refuses an exact topology.
+    /// Returns the warnings, or rejects the topology.
     pub(super) fn judge_hazards(&self) -> Result<Vec<String>, BuildError> {
         let is_open = |hazard: &&Hazard| hazard.risk.is_none_or(|risk| !self.accepted.contains(&risk));
         let open = self.hazards.iter().filter(is_open);
-        if !self.event_time.exact {
-            let warning = |hazard: &Hazard| hazard.site.append_location(hazard.text.clone());
-            return Ok(open.filter(|hazard| hazard.warns).map(warning).collect());
-        }
-        let violations = Vec::from_iter(open.map(|hazard| hazard.to_violation(self)));
+        let errors = open
+            .clone()
+            .filter(|hazard| self.event_time.exact || hazard.severity == Severity::Error);
+        let violations = Vec::from_iter(errors.map(|hazard| hazard.to_violation(self)));
+        let warnings = open.filter(|hazard| hazard.severity == Severity::Warning);
         match violations.is_empty() {
-            true => Ok(Vec::new()),
+            true => Ok(warnings
+                .map(|hazard| hazard.site.append_location(hazard.text.clone()))
+                .collect()),
             false => Err(BuildError { violations }),
         }
     }

@@ -164,7 +164,7 @@ fn instantiate_operator(
     let mut port = factory.instantiate(scope)?;
     port.feeds_join |= feeds_join;
     port.only_writes |= node.is_sink();
-    let wrapper = data.wrapper.as_ref().filter(|_| node.processor().is_some());
+    let wrapper = data.wrapper.as_ref().filter(|_| !node.is_sink());
     if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
         context.wrap(&node.name, around.clone());
         port = port.wrapped(&node.name, around);
@@ -172,7 +172,7 @@ fn instantiate_operator(
     if let Some(exit) = data.request_plan.exits.get(&node.name) {
         port = port.wrapped(&node.name, Rc::new(exit.clone()));
     }
-    if topology.is_version() && data.has_side_effect(node) {
+    if topology.is_version() && node.has_side_effect() {
         port = port.wrapped(&node.name, Rc::new(SkipWhileSilent));
     }
     if data.history.skipping.contains(&node.name) {

@@ -7,7 +7,7 @@ use crate::{
 };
 
 use super::{
-    BuildError, CallSite, GraphId, GraphNode, SourceTopics, Topology, TopologyConfig, TopologyWriter, Violation,
+    BuildError, CallSite, GraphId, GraphNode, SourceTopics, Step, Topology, TopologyConfig, TopologyWriter, Violation,
     ViolationKind, build, serdes::Serdes,
 };
 
@@ -45,6 +45,7 @@ impl<K, V> Clone for JoinTopic<K, V> {
 }
 
 /// The logical graph while the DSL is used.
+#[derive(Default)]
 pub(crate) struct Builder {
     pub(crate) counter: u32,
     pub(crate) nodes: Vec<GraphNode>,
@@ -65,47 +66,33 @@ pub(crate) struct Builder {
     pub(crate) source_serdes: std::collections::HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// Kafka Streams treats some nodes, such as a cogroup, as sources. Maps each such node to its actual source nodes.
     pub(crate) source_aliases: HashMap<Arc<str>, Vec<Arc<str>>>,
-    /// Operators that reject inputs with different partition counts.
-    pub(crate) keyed_operators: Vec<Arc<str>>,
     /// The sources of the repartition topics that take null keys, whatever follows them.
     pub(crate) kept_null_keys: Vec<Arc<str>>,
     /// The sources of all streams, kept so that two streams of one topic can become one source.
     pub(crate) stream_sources: Vec<StreamSource>,
 }
 
-impl Default for Builder {
-    fn default() -> Self {
-        let root = GraphNode::new("root".into(), |_: &Arc<str>, _: &[Arc<str>], _: &mut TopologyWriter| {});
-        Self {
-            counter: 0,
-            nodes: vec![root],
-            violations: Vec::new(),
-            config: TopologyConfig::default(),
-            hazards: Vec::new(),
-            event_time_site: CallSite::default(),
-            accepted: Vec::new(),
-            event_time: super::EventTime::default(),
-            history: super::HistoryPlan::default(),
-            wrapper: None,
-            serdes: Serdes::default(),
-            join_topics: HashMap::new(),
-            generated_names: Vec::new(),
-            source_serdes: Default::default(),
-            source_aliases: HashMap::new(),
-            keyed_operators: Vec::new(),
-            kept_null_keys: Vec::new(),
-            stream_sources: Vec::new(),
-        }
-    }
-}
-
 impl Builder {
-    /// The parent of all sources.
+    /// The parent of all sources. It is added with the first node.
     pub(crate) const ROOT: GraphId = GraphId(0);
 
     /// Adds a node as a child of `parents`.
     #[track_caller]
-    pub(crate) fn add(&mut self, parents: &[GraphId], mut node: GraphNode) -> GraphId {
+    pub(crate) fn add(
+        &mut self,
+        parents: &[GraphId],
+        name: Arc<str>,
+        step: Step,
+        write: impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static,
+    ) -> GraphId {
+        self.add_node(parents, GraphNode::new(name, step, write))
+    }
+    #[track_caller]
+    pub(crate) fn add_node(&mut self, parents: &[GraphId], mut node: GraphNode) -> GraphId {
+        if self.nodes.is_empty() {
+            self.nodes
+                .push(GraphNode::new("root".into(), Step::Other, |_, _, _| {}));
+        }
         let id = GraphId(self.nodes.len());
         node.priority = id.0;
         node.site = CallSite::caller();

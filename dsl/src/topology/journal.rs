@@ -9,7 +9,8 @@ use millstream_state::StoreKind;
 use super::{
     Lane, OrderPlan, StoreBuilder, TopicRef, Topology, TopologyData,
     manifest::Kind,
-    node::{Node, Role, async_settings, children, is_internal, owned_stores, reachable_from, topic_readers},
+    node::{Node, children, is_internal, owned_stores, reachable_from, topic_readers},
+    operator::{History, Output, State},
 };
 use crate::engine::following::RawCorrector;
 
@@ -94,7 +95,7 @@ impl Topology {
     /// Returns why the topology would have wrong state as a follower.
     pub fn follower_obstacle(&self) -> Option<String> {
         let mut missed = self.inner.after_skipped_calls();
-        let (call, node) = missed.find(|(_, node)| node.has_state() && node.role != Role::Requests)?;
+        let (call, node) = missed.find(|(_, node)| node.has_state() && !node.stores_replies())?;
         Some(format!(
             "a follower does not make the async calls of {}, so {} would lack their results; if the calls may be repeated, opt in \
              with Async::with_history()",
@@ -125,20 +126,17 @@ impl Topology {
 
 type Memory = (i64, Arc<str>);
 
-impl TopologyData {
-    /// Whether a follower leaves the node out.
-    pub(super) fn has_side_effect(&self, node: &Node) -> bool {
-        let is_call = async_settings(node).is_some() && !self.history.opted_in.contains(&node.name);
-        is_call || self.history.side_effect_processors.contains(&node.name)
+impl Node {
+    /// Whether a follower leaves the node out. The runtime withholds the output of sinks.
+    pub(super) fn has_side_effect(&self) -> bool {
+        self.operator.history == History::Skips && !self.is_sink()
     }
+}
 
+impl TopologyData {
     /// Returns pairs of a node that a follower leaves out and a node that therefore misses input.
     fn after_skipped_calls(&self) -> impl Iterator<Item = (&Node, &Node)> {
-        let skipped = self
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|(_, node)| self.has_side_effect(node));
+        let skipped = self.nodes.iter().enumerate().filter(|(_, node)| node.has_side_effect());
         skipped.flat_map(move |(n, call)| {
             let missed = reachable_from(&self.nodes, n).into_iter().chain([n]);
             missed.map(move |n| (call, &self.nodes[n]))
@@ -155,14 +153,14 @@ impl TopologyData {
             .stores
             .iter()
             .filter(is_owned)
-            .filter(|_| !is_table && node.role != Role::Requests);
+            .filter(|_| !is_table && !node.stores_replies());
         let own = stores
             .map(|store| (memory_ms(node, store), store.spec.name.clone()))
             .max()
             .unwrap_or_default();
         let later = children(&self.nodes, index).into_iter();
         let later = later
-            .map(|n| self.memory_from(n, is_table && node.role != Role::ToStream, known))
+            .map(|n| self.memory_from(n, is_table && node.operator.output != Output::Stream, known))
             .max()
             .unwrap_or_default();
         let memory = (own.0.saturating_add(later.0), own.max(later).1);
@@ -172,12 +170,14 @@ impl TopologyData {
 }
 
 fn memory_ms(node: &Node, store: &StoreBuilder) -> i64 {
-    let is_custom = matches!(node.role, Role::Processor(_));
+    let is_custom = node.operator.state == State::Custom;
     match (store.settings.kind(), &store.spec.kind, store.ttl) {
         (_, StoreKind::Window { retention_ms, .. }, _) => *retention_ms,
         (Kind::Index | Kind::HeldRecords | Kind::JoinBuffer | Kind::Suppression | Kind::UnmatchedRecords, ..) => 0,
         // A TTL does not limit an aggregate or a custom row, because each update renews it.
-        (kind, _, Some(ttl)) if node.role == Role::ToTable || (kind == Kind::Processor && !is_custom) => ttl.ms,
+        (kind, _, Some(ttl)) if node.operator.output == Output::Table || (kind == Kind::Processor && !is_custom) => {
+            ttl.ms
+        }
         _ => store.memory_ms,
     }
 }

@@ -13,7 +13,6 @@ mod endpoints;
 mod error;
 mod event_time;
 mod fingerprint;
-pub(crate) mod global_joins;
 mod graph_node;
 mod group;
 mod hazard;
@@ -27,15 +26,16 @@ mod journal;
 pub(crate) mod keys;
 mod naming;
 pub(crate) mod node;
+pub(crate) mod operator;
 mod optimize;
 mod origin;
 mod placement;
 pub(crate) mod requests;
 mod risk;
+mod rules;
 mod serdes;
 mod source_errors;
 mod source_table;
-mod speed_dependence;
 mod store;
 mod writer;
 
@@ -64,7 +64,7 @@ pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
-pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
+pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Step};
 pub(crate) use hazard::{Hazard, is_always_null};
 #[doc(hidden)]
 pub use history::HistoryPlan;
@@ -72,6 +72,7 @@ pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 #[doc(hidden)]
 pub use journal::JournalSources;
 pub use node::{SinkTarget, SourceTopics};
+pub(crate) use operator::{Declared, Operator, TopicKind};
 pub use origin::StoreOrigin;
 #[doc(hidden)]
 pub use placement::PlacedInput;

@@ -1,9 +1,12 @@
 //! The graph of a topology: sources, processors and sinks, and the walks along their edges, stores and topics.
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::engine::{Holding, NodeFactory, SourceFactory, Timing};
+use crate::engine::{NodeFactory, SourceFactory};
 
-use super::{InternalTopic, OffsetReset, StoreBuilder, TopicRef};
+use super::{
+    InternalTopic, OffsetReset, StoreBuilder, TopicRef,
+    operator::{CallOrdering, Operator, Span, State, Time, Timing, TopicKind, Updates},
+};
 
 /// The input of a source node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +59,7 @@ impl SinkTarget {
 pub(crate) enum NodeKind {
     Source {
         topics: SourceTopics,
+        kind: TopicKind,
         reset: Option<OffsetReset>,
         factory: Arc<dyn SourceFactory>,
         global: bool,
@@ -76,7 +80,7 @@ pub(crate) struct Node {
     pub(crate) parents: Vec<usize>,
     pub(crate) children: Vec<usize>,
     pub(crate) stores: Vec<Arc<str>>,
-    pub(crate) role: Role,
+    pub(crate) operator: Operator,
 }
 
 pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
@@ -87,23 +91,24 @@ pub(super) fn is_internal(topic: &TopicRef) -> bool {
     matches!(topic, TopicRef::Internal(_))
 }
 
-/// Only the internal topics of a foreign-key join end in `-topic`.
-pub(super) fn is_foreign_key_topic(topic: &TopicRef) -> bool {
-    is_internal(topic) && topic.name().ends_with("-topic")
-}
-
 pub(super) fn timing(node: &Node) -> Option<&Timing> {
-    node.processor()?.timing()
+    match &node.operator.time {
+        Time::Clock(timing) => Some(timing),
+        _ => None,
+    }
 }
 
 /// Returns the ordering settings of an async operator, or `None` if the node is not an async operator.
-pub(super) fn async_settings(node: &Node) -> Option<Holding> {
-    node.processor()?.holding()
+pub(super) fn async_settings(node: &Node) -> Option<CallOrdering> {
+    match node.operator.time {
+        Time::Call(ordering) => Some(ordering),
+        _ => None,
+    }
 }
 
-/// Whether the node is a `suppress` that waits for windows to close. It has no span, because the windows define it.
+/// Whether the node holds updates until the upstream windows close.
 pub(super) fn is_window_suppression(node: &Node) -> bool {
-    timing(node).is_some_and(|timing| timing.span_ms.is_none())
+    timing(node).is_some_and(|timing| timing.span == Span::UpstreamWindows)
 }
 
 impl Node {
@@ -122,12 +127,22 @@ impl Node {
         }
     }
 
-    /// Returns the node's factory, unless the node is a source or a sink.
-    pub(super) fn processor(&self) -> Option<&Arc<dyn NodeFactory>> {
-        match &self.kind {
-            NodeKind::Processor { factory } => Some(factory),
+    /// Returns what the node's topic is for. Only a source has a kind.
+    pub(super) fn topic_kind(&self) -> Option<TopicKind> {
+        match self.kind {
+            NodeKind::Source { kind, .. } => Some(kind),
             _ => None,
         }
+    }
+
+    /// Whether the node stores the IDs or replies of requests.
+    pub(crate) fn stores_replies(&self) -> bool {
+        self.operator.state == State::Replies
+    }
+
+    /// Whether the node's results depend on more than the last record of each key.
+    pub(super) fn observes_updates(&self) -> bool {
+        self.operator.updates != Updates::Last || self.has_state() || self.parents.len() > 1
     }
 
     pub(super) fn uses(&self, store: &StoreBuilder) -> bool {
@@ -156,47 +171,13 @@ impl Node {
     }
 }
 
-/// The kind of operator at a node. Build-time planning needs it, for example for `EventTime::ordered()`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    Other,
-    /// Passes the updates of a table on unchanged.
-    ToStream,
-    /// Converts a stream to a table, which cannot be restored from a source topic.
-    ToTable,
-    /// Can forward several records for one input record, all with its key.
-    FlatMapValues,
-    /// Filters a stream or changes its keys, so that the last record of a key may not be its last result.
-    Selects,
-    /// Collects the rows for `join_many`. Its store has no keys of the user.
-    JoinMany,
-    /// The sink of the keys of `join_many`. The record itself takes another topic.
-    JoinManyKeys,
-    /// Computes rolling features.
-    Rolling,
-    /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.
-    Requests,
-    /// A custom processor, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
-    Processor(Option<i64>),
-    /// The source of a repartition topic that has a custom partitioner.
-    CustomPartitioner,
-    /// The source of the topic that `Consumed::repartition` adds.
-    InputRepartition,
-    /// The source of the topic of a table's `group_by` or `top_n`, or of the subscriptions of a foreign-key join.
-    TableUpdates,
-    /// The source of the responses of a foreign-key join.
-    ForeignKeyResponses,
-    /// A repartition sink that hashes keys with several encodings, and writes them with the serde that has read them.
-    KeyPreservingSink,
-}
-
 /// Returns the nodes that use a store, in topology order. The first one writes it.
-pub(crate) fn store_users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
+pub(super) fn store_users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
     (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
 }
 
 /// Returns the first user of a store, which is the one that writes it.
-pub(super) fn store_owner(nodes: &[Node], store: &str) -> Option<usize> {
+pub(crate) fn store_owner(nodes: &[Node], store: &str) -> Option<usize> {
     store_users(nodes, store).next()
 }
 
@@ -276,6 +257,12 @@ pub(super) fn owned_stores(nodes: &[Node], index: usize) -> impl Iterator<Item =
 
 pub(super) fn topic_readers(nodes: &[Node], topic: &TopicRef) -> impl Iterator<Item = usize> {
     (0..nodes.len()).filter(move |n| nodes[*n].source_topics().contains(topic))
+}
+
+/// Returns the sinks with the topic of `sink`, including itself. Any two dynamic sinks may choose the same topic.
+pub(super) fn same_topic(nodes: &[Node], sink: usize) -> impl Iterator<Item = usize> {
+    let topic = nodes[sink].sink_topic();
+    (0..nodes.len()).filter(move |n| nodes[*n].is_sink() && nodes[*n].sink_topic() == topic)
 }
 
 /// Returns the topics of the sources among `indices`.

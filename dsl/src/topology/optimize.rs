@@ -3,7 +3,7 @@
 //! Names, node order and what is merged follow Kafka Streams, because internal topics and `describe()` depend on them.
 use std::collections::BTreeSet;
 
-use super::{Builder, GraphId, TopologyWriter, graph_node::Role, node::reachable};
+use super::{Builder, GraphId, Step, TopologyWriter, node::reachable};
 
 pub(super) fn optimize(builder: &mut Builder, writer: &mut TopologyWriter) {
     let enabled = builder.config.optimizations;
@@ -27,8 +27,8 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
         let plans: Vec<_> = group
             .repartitions
             .iter()
-            .filter_map(|id| match &builder.nodes.get(id.0)?.role {
-                Role::Repartition(plan) => Some(plan.clone()),
+            .filter_map(|id| match &builder.nodes.get(id.0)?.step {
+                Step::Repartition(plan) => Some(plan.clone()),
                 _ => None,
             })
             .collect();
@@ -80,18 +80,18 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
     let mut merges = Vec::new();
     for (index, node) in builder.nodes.iter().enumerate() {
         let id = GraphId(index);
-        if node.key_changing {
+        if matches!(node.step, Step::ChangesKeys) {
             groups.push(RepartitionGroup {
                 key_changer: id,
                 repartitions: Vec::new(),
             });
-        } else if matches!(&node.role, Role::Repartition(plan) if plan.can_be_merged()) {
+        } else if matches!(&node.step, Step::Repartition(plan) if plan.can_be_merged()) {
             if let Some(key_changer) = key_changer_of(builder, id)
                 && let Some(group) = groups.iter_mut().find(|s| s.key_changer == key_changer)
             {
                 group.repartitions.push(id);
             }
-        } else if node.merge {
+        } else if matches!(node.step, Step::Merges) {
             merges.push(id);
         }
     }
@@ -126,7 +126,12 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
 fn key_changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
     let changes_records = |id: GraphId, with_values: bool| {
         let node = builder.nodes.get(id.0);
-        node.is_some_and(|n| n.key_changing || (with_values && n.value_changing))
+        node.is_some_and(|n| {
+            matches!(
+                (&n.step, with_values),
+                (Step::ChangesKeys, _) | (Step::ChangesValues, true)
+            )
+        })
     };
     let nearest = find_upstream(builder, repartition, &|id| changes_records(id, true))?;
     find_upstream(builder, repartition, &|id| changes_records(id, false)).filter(|key_changer| *key_changer == nearest)
@@ -157,7 +162,7 @@ fn parents(builder: &Builder, id: GraphId) -> &[GraphId] {
 fn find_self_joins(builder: &mut Builder, writer: &mut TopologyWriter) {
     for index in 0..builder.nodes.len() {
         let Some(node) = builder.nodes.get(index) else { continue };
-        let (Role::StreamJoin { other_windowed }, [parent]) = (&node.role, node.parents.as_slice()) else {
+        let (Step::StreamJoin { other_windowed }, [parent]) = (&node.step, node.parents.as_slice()) else {
             continue;
         };
         let (name, parent, other) = (node.name.clone(), *parent, *other_windowed);
@@ -175,7 +180,7 @@ fn find_kept_null_keys(builder: &Builder, writer: &mut TopologyWriter) {
     let joins = (0..builder.nodes.len()).filter(|n| builder.nodes[*n].joins_null_keys);
     let upstream = joins.flat_map(|join| reachable(join, parents_of));
     for node in upstream.filter_map(|n| builder.nodes.get(n)) {
-        if matches!(node.role, Role::Repartition(_)) {
+        if matches!(node.step, Step::Repartition(_)) {
             writer.kept_null_keys.insert(node.name.clone());
         }
     }

@@ -5,6 +5,7 @@ use super::{
     Assemble, StoreBuilder, TopicRef, Topology,
     keys::{KeyFormat, Merge},
     node::{depth_first_upstream, store_owner, store_users, topics_read},
+    operator::State,
 };
 use crate::serde::{RowText, SerdeError, SharedSerde, write};
 
@@ -133,7 +134,10 @@ impl Topology {
     #[doc(hidden)]
     pub fn global_joins(&self) -> Vec<(&str, &str)> {
         let nodes = self.inner.nodes.iter();
-        let joins = nodes.filter_map(|node| Some((&*node.name, node.processor()?.global_store()?)));
+        let joins = nodes.filter_map(|node| match &node.operator.state {
+            State::Global(store) => Some((&*node.name, &**store)),
+            _ => None,
+        });
         joins.collect()
     }
 

@@ -10,9 +10,9 @@ use std::{
 };
 
 use super::{
-    OffsetReset, Subtopology, TopicRef, Topology,
+    OffsetReset, Subtopology, TopicKind, TopicRef, Topology,
     growth::stateful_inputs,
-    node::{Node, Role, depth_first_upstream, descendants, is_internal, store_users, topic_readers, topics_read},
+    node::{Node, depth_first_upstream, descendants, is_internal, store_users, topic_readers, topics_read},
     source_errors::own_errors,
 };
 use crate::{
@@ -47,7 +47,7 @@ impl PlacedInput<'_> {
     pub fn always_fails(&self, handlers: &Handlers) -> bool {
         let source = &self.nodes[self.source];
         let has_handler = own_errors(source).is_some_and(|errors| errors.handler.is_some());
-        let has_requests = source.children.iter().any(|n| self.nodes[*n].role == Role::Requests);
+        let has_requests = source.children.iter().any(|n| self.nodes[*n].stores_replies());
         handlers.deserialization.always_fails() && !has_handler && !has_requests && self.cut_over.is_none()
     }
 
@@ -60,7 +60,10 @@ impl PlacedInput<'_> {
         let users = stores.flat_map(|store| store_users(nodes, store)).collect();
         // A foreign-key response returns to the partition of its subscription, however the key is encoded.
         let upstream = depth_first_upstream(nodes, users).into_iter();
-        let mut topics = topics_read(nodes, upstream.filter(|n| nodes[*n].role != Role::ForeignKeyResponses));
+        let mut topics = topics_read(
+            nodes,
+            upstream.filter(|n| nodes[*n].topic_kind() != Some(TopicKind::Responses)),
+        );
         topics.retain(|topic| topic != self.topic);
         topics
     }

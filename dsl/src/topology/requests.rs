@@ -5,9 +5,10 @@ use super::{
     Risk, StoreBuilder, TopologyWriter,
     manifest::Kind,
     node::{
-        Node, Role, async_settings, children, descendants, internal_sink, operator_parts, reachable, reachable_from,
+        Node, async_settings, children, descendants, internal_sink, operator_parts, reachable, reachable_from,
         store_owner, with_upstream,
     },
+    operator::Requests,
 };
 use crate::engine::requests::{RequestExit, TICKET};
 
@@ -55,7 +56,7 @@ impl TopologyWriter {
         let (Some(&from), Some(&to)) = (self.by_name.get(from), self.by_name.get(to)) else {
             return BTreeSet::new();
         };
-        let takes_requests = |n: &usize| self.nodes[*n].role != Role::JoinManyKeys;
+        let takes_requests = |n: &usize| self.nodes[*n].operator.requests != Requests::Ends;
         let next = |n| children(&self.nodes, n).into_iter().filter(takes_requests).collect();
         let after = reachable(from, next).into_iter().chain([from]);
         &BTreeSet::from_iter(after) & &with_upstream(&self.nodes, to)
@@ -66,7 +67,7 @@ impl TopologyWriter {
     pub(crate) fn request_hops(&self, source: &RequestSource) -> Vec<(usize, bool)> {
         let (nodes, path) = (&self.nodes, self.path(&source.admit, &source.respond));
         // `join_many` can forward a record long after its source has read it.
-        let joins_many = |n: &usize| nodes[*n].role == Role::JoinMany;
+        let joins_many = |n: &usize| nodes[*n].operator.requests == Requests::Collects;
         let is_source = |node: &Node| node.parents.is_empty() && !node.children.iter().any(joins_many);
         let resumes = |n: &&usize| is_source(&nodes[**n]) || joins_many(n) || async_settings(&nodes[**n]).is_some();
         let is_last = |n: usize| {
@@ -77,14 +78,10 @@ impl TopologyWriter {
         path.iter().filter(resumes).map(|n| (*n, is_last(*n))).collect()
     }
 
-    /// Whether a node may keep a request and forward it later. In an exact topology, a processor must declare that.
-    /// Elsewhere, the match of a stream join can bring back the headers of a request that `to` has written.
+    /// Whether a node may keep a request and forward it later.
     fn keeps_requests(&self, node: &Node) -> bool {
-        let joins = |store: &StoreBuilder| store.settings.kind() == Kind::StreamJoin && node.uses(store);
-        match self.event_time.exact {
-            true => matches!(node.role, Role::Processor(Some(1..))),
-            false => matches!(node.role, Role::Processor(_)) || self.stores.iter().any(joins),
-        }
+        let requests = node.operator.requests;
+        requests == Requests::Keeps || (requests == Requests::MayKeep && !self.event_time.exact)
     }
 
     pub(crate) fn may_keep_requests(&self, source: &RequestSource) -> bool {
@@ -114,7 +111,8 @@ impl TopologyWriter {
             .extend(reply_nodes.iter().map(|n| nodes[*n].name.clone()));
         // Another service may return the ticket with its response, in a stream that also leads to `reply`.
         let has_other_input = |n: &usize| {
-            nodes[*n].role != Role::JoinMany && nodes[*n].parents.iter().any(|parent| !path.contains(parent))
+            nodes[*n].operator.requests != Requests::Collects
+                && nodes[*n].parents.iter().any(|parent| !path.contains(parent))
         };
         let needs_ticket = !is_exact && path.iter().skip(1).any(has_other_input);
         let headers = [source.headers, (!needs_ticket).then_some(TICKET).as_slice()].concat();
@@ -160,15 +158,15 @@ impl TopologyWriter {
                  and join the requests with it",
             );
         }
+        if nodes[index].operator.requests == Requests::Rejects {
+            return Some("does not give one result for each record; join the requests with its table instead");
+        }
         let is_own = |store: &&mut StoreBuilder| {
             let owner = store_owner(nodes, &store.spec.name);
             operator_parts(nodes, index).any(|part| owner == Some(part))
         };
         for store in self.stores.iter_mut().filter(is_own) {
             match store.settings.kind() {
-                Kind::Suppression | Kind::Ranking | Kind::Subscriptions => {
-                    return Some("does not give one result for each record; join the requests with its table instead");
-                }
                 Kind::Table | Kind::WindowedAggregation if store.spec.caching && !store.default_caching => {
                     return Some("its record cache would merge requests; remove caching(true)");
                 }

@@ -1,7 +1,7 @@
 //! Decides which source's error handler and dead-letter topic apply to the records of each topic.
 use super::{
     TopologyData,
-    node::{Node, NodeKind, Role, parents, with_upstream},
+    node::{Node, NodeKind, parents, with_upstream},
 };
 use crate::engine::{ErrorsByTopic, SourceErrors};
 
@@ -28,7 +28,7 @@ fn inherited_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> 
 /// Returns the settings of the first topic of requests upstream of a node.
 fn request_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> {
     let mut upstream = with_upstream(&data.nodes, index).into_iter();
-    inherited_errors(data, upstream.find(|n| data.nodes[*n].role == Role::Requests)?)
+    inherited_errors(data, upstream.find(|n| data.nodes[*n].stores_replies())?)
 }
 
 /// Returns the error handler and dead-letter topic for each topic that the nodes in `members` read.

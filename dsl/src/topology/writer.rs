@@ -9,11 +9,13 @@ use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
 use crate::engine::{NodeFactory, OffsetReset, ProcessorWrapper, SourceFactory};
 
 use super::{
-    BuildError, CallSite, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, TopicRef, Topology,
-    TopologyConfig, Violation, ViolationKind, group,
+    BuildError, CallSite, InternalTopic, Operator, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource,
+    TopicKind, TopicRef, Topology, TopologyConfig, Violation, ViolationKind, group,
     naming::name_problem,
     node::{Node, NodeKind, is_internal, owned_stores, topics_read},
 };
+
+type Source = Arc<dyn SourceFactory>;
 
 /// `sources` names source nodes that must be co-partitioned. `java_sources` names those that Kafka Streams would check.
 #[derive(Clone)]
@@ -31,8 +33,6 @@ pub(crate) struct TopologyWriter {
     pub(crate) accepted: Vec<super::Risk>,
     pub(crate) global_stores: Vec<StoreBuilder>,
     pub(crate) copartitioned: Vec<Copartition>,
-    /// Operators that reject inputs with different partition counts.
-    pub(crate) keyed_operators: Vec<Arc<str>>,
     /// The nodes that read a table for a join and state `own_updates`, or may have to.
     pub(crate) own_updates: Vec<(Arc<str>, Option<super::OwnUpdates>)>,
     pub(crate) requests: Vec<super::requests::RequestSource>,
@@ -91,6 +91,19 @@ impl TopologyWriter {
         self.stores.iter().chain(&self.global_stores)
     }
 
+    /// Whether a node writes the user's records to a topic, and not replies or an internal topic.
+    pub(super) fn is_output(&self, node: &Node) -> bool {
+        let has_replies = |topic: &TopicRef| {
+            self.requests
+                .iter()
+                .any(|source| source.reply_topics.contains(topic.name()))
+        };
+        node.is_sink()
+            && node
+                .sink_topic()
+                .is_none_or(|topic| !is_internal(&topic) && !has_replies(&topic))
+    }
+
     /// Returns the name by which the user knows a node, with its source line if that is known.
     pub(super) fn name_with_location(&self, index: usize) -> String {
         let node = &self.nodes[index];
@@ -99,14 +112,28 @@ impl TopologyWriter {
         let site = self.sites.get(&node.name).copied().unwrap_or_default();
         site.append_location(name.to_string())
     }
-    /// Adds a source node.
+    /// Adds a source of the user's topics.
     #[track_caller]
     pub(crate) fn add_source(
         &mut self,
         name: &Arc<str>,
         topics: SourceTopics,
         reset: Option<OffsetReset>,
-        factory: Arc<dyn SourceFactory>,
+        factory: Source,
+    ) {
+        self.add_source_of_kind(name, (topics, TopicKind::External), reset, factory);
+    }
+    /// Adds the source of an internal topic.
+    pub(crate) fn add_reader(&mut self, name: &Arc<str>, topic: InternalTopic, kind: TopicKind, factory: Source) {
+        self.add_source_of_kind(name, (SourceTopics::Internal(topic), kind), None, factory);
+    }
+    #[track_caller]
+    fn add_source_of_kind(
+        &mut self,
+        name: &Arc<str>,
+        (topics, kind): (SourceTopics, TopicKind),
+        reset: Option<OffsetReset>,
+        factory: Source,
     ) {
         for topic in topics.refs() {
             self.check_not_yet_read(name, topic.name());
@@ -114,11 +141,12 @@ impl TopologyWriter {
         }
         let kind = NodeKind::Source {
             topics,
+            kind,
             reset,
             factory,
             global: false,
         };
-        self.add_node(name, kind, &[]);
+        self.add_node(name, kind, &[], Operator::map());
     }
     #[track_caller]
     fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) {
@@ -129,8 +157,14 @@ impl TopologyWriter {
     }
     /// Adds a processor as a child of `parents`.
     #[track_caller]
-    pub(crate) fn add_processor(&mut self, name: &Arc<str>, parents: &[Arc<str>], factory: Arc<dyn NodeFactory>) {
-        self.add_node(name, NodeKind::Processor { factory }, parents);
+    pub(crate) fn add_processor(
+        &mut self,
+        name: &Arc<str>,
+        parents: &[Arc<str>],
+        operator: Operator,
+        factory: Arc<dyn NodeFactory>,
+    ) {
+        self.add_node(name, NodeKind::Processor { factory }, parents, operator);
     }
     /// Adds a sink as a child of `parents`.
     #[track_caller]
@@ -139,6 +173,7 @@ impl TopologyWriter {
         name: &Arc<str>,
         target: SinkTarget,
         parents: &[Arc<str>],
+        operator: Operator,
         factory: Arc<dyn NodeFactory>,
     ) {
         if let SinkTarget::Topic(topic) = &target
@@ -146,10 +181,10 @@ impl TopologyWriter {
         {
             self.violation(name, format!("topic `{topic}`: {problem}"));
         }
-        self.add_node(name, NodeKind::Sink { target, factory }, parents);
+        self.add_node(name, NodeKind::Sink { target, factory }, parents, operator);
     }
     #[track_caller]
-    fn add_node(&mut self, name: &Arc<str>, kind: NodeKind, parents: &[Arc<str>]) {
+    fn add_node(&mut self, name: &Arc<str>, kind: NodeKind, parents: &[Arc<str>], operator: Operator) {
         let index = self.nodes.len();
         if self.by_name.contains_key(name) {
             self.violation(name, "there is already an operator of this name: give another one");
@@ -174,13 +209,8 @@ impl TopologyWriter {
             parents: parent_indices,
             children: vec![],
             stores: vec![],
-            role: super::node::Role::Other,
+            operator,
         });
-    }
-    pub(crate) fn set_role(&mut self, name: &Arc<str>, role: super::node::Role) {
-        if let Some(node) = self.nodes.iter_mut().rfind(|node| node.name == *name) {
-            node.role = role;
-        }
     }
     /// Adds a store and connects it to `processors`. The same builder value may add a store more than once.
     #[track_caller]
@@ -244,7 +274,7 @@ impl TopologyWriter {
         mut store: StoreBuilder,
         topic: &Arc<str>,
         source: (&Arc<str>, Arc<dyn SourceFactory>),
-        processor: (&Arc<str>, Arc<dyn NodeFactory>),
+        processor: (&Arc<str>, Operator, Arc<dyn NodeFactory>),
     ) {
         self.apply_default_backend(&mut store);
         let store_name = store.spec.name.clone();
@@ -254,12 +284,13 @@ impl TopologyWriter {
         }
         let kind = NodeKind::Source {
             topics: SourceTopics::Names(vec![topic.clone()]),
+            kind: TopicKind::External,
             reset: None,
             factory: source.1,
             global: true,
         };
-        self.add_node(source.0, kind, &[]);
-        self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1);
+        self.add_node(source.0, kind, &[], Operator::map());
+        self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1, processor.2);
         if let Some(node) = self.by_name.get(processor.0).and_then(|i| self.nodes.get_mut(*i)) {
             node.stores.push(store_name);
         }
@@ -358,10 +389,10 @@ impl TopologyWriter {
         store: StoreBuilder,
         topic: &Arc<str>,
         source: (&Arc<str>, Arc<dyn SourceFactory>),
-        processor: (&Arc<str>, Arc<dyn NodeFactory>),
+        processor: (&Arc<str>, Operator, Arc<dyn NodeFactory>),
     ) {
         self.add_source(source.0, SourceTopics::Names(vec![topic.clone()]), None, source.1);
-        self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1);
+        self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1, processor.2);
         let store = StoreBuilder {
             source_changelog: Some(topic.clone()),
             table_source: Some(StoreSource {
@@ -378,14 +409,12 @@ impl TopologyWriter {
         self.keep_ids_for_delayed_input();
         self.add_time_indexes();
         self.check_copartitions();
-        self.check_async_operators();
         self.check_requests();
-        self.check_idle_time();
-        self.warn_about_speed();
         if self.config.require_explicit_names {
             self.check_explicit_names();
         }
-        super::history::plan(&mut self);
+        let flows = super::analysis::flow::derive(&self);
+        super::history::plan(&mut self, &flows);
         super::analysis::ordering::prepare(&mut self);
         if self.violations.is_empty() && !self.nodes.iter().any(|n| matches!(n.kind, NodeKind::Source { .. })) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
@@ -395,7 +424,7 @@ impl TopologyWriter {
                 violations: self.violations,
             });
         }
-        group::topology(self)
+        group::topology(self, &flows)
     }
 
     /// In an exact topology, `deduplicate` must also recognize a duplicate that is `max_delay` late.

@@ -14,8 +14,8 @@ pub(super) mod stamp;
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
-    AnyPort, Change, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableCache,
-    TableReceiver, TaskContext, Upcoming, calls::AsyncOperators, schedule::Scheduled,
+    Change, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableCache, TableReceiver,
+    TaskContext, Upcoming, calls::AsyncOperators, schedule::Scheduled,
 };
 
 /// The time limit for emitting due results while one record is processed. The time hook emits the remaining results.
@@ -153,43 +153,6 @@ pub(crate) trait TimedOperator {
     /// Whether source records advance the clock even if they do not reach the operator.
     fn follows_sources(&self) -> bool {
         false
-    }
-}
-
-/// The build-time description of an operator with a clock.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-pub struct Timing {
-    /// The store that identifies the clock across deployments. All parts of a join or cogroup name the same store.
-    pub(crate) store: Arc<str>,
-    /// All windows of a record have closed at most this long after the record's timestamp. If `None`, the operator uses
-    /// the `span_ms` of the upstream aggregation.
-    pub(crate) span_ms: Option<i64>,
-    /// Whether results are held for up to `span_ms` and keep their old timestamps.
-    pub(crate) holds: bool,
-    pub(crate) is_window: bool,
-    /// Whether a window includes records at exactly its end time.
-    pub(crate) has_inclusive_end: bool,
-}
-
-impl Timing {
-    /// Attaches this description to the factory of its operator.
-    pub(crate) fn of(self, factory: Arc<dyn NodeFactory>) -> Arc<dyn NodeFactory> {
-        Arc::new(TimedFactory(self, factory))
-    }
-}
-
-struct TimedFactory(Timing, Arc<dyn NodeFactory>);
-
-impl NodeFactory for TimedFactory {
-    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
-        self.1.instantiate(scope)
-    }
-    fn observes_order(&self) -> bool {
-        self.1.observes_order()
-    }
-    fn timing(&self) -> Option<&Timing> {
-        Some(&self.0)
     }
 }
 

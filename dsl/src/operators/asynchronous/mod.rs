@@ -24,6 +24,7 @@ use crate::{
     options::{Async, CallError, CallOrder, asynchronous as options},
     serde::DefaultSerde,
     stream::KStream,
+    topology::TopicKind,
 };
 
 /// Wraps a function of one record as a batch function. The pool calls it with one record per batch.
@@ -231,7 +232,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let (key, value) = options.serdes.clone().unzip();
         let (processor, stream) = (
             Arc::new(processor),
-            keyed_input(self, &options.settings.name, key, value),
+            keyed_input(self, &options.settings.name, (key, value), TopicKind::Repartition),
         );
         let kind = Kind::<K, V, Vec<P::Out>, P::State, K, P::Out> {
             function: as_batch_function(move |(call, mut state): Input<K, V, P::State>| {

@@ -10,12 +10,17 @@ use super::{
     row::HeldRecord,
 };
 use crate::{
-    engine::{AnyPort, Children, Holding, NodeFactory, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
+    engine::{Children, ProcessResult, Record, TaskContext},
     operators::requests::Hop,
     serde::SharedSerde,
     store::Store,
     stream::{Derived, KStream},
-    topology::{GraphNode, StoreBuilder, TopologyWriter, keys::EmbeddedKey, manifest},
+    topology::{
+        self, Step, StoreBuilder, TopologyWriter,
+        keys::EmbeddedKey,
+        manifest,
+        operator::{CallOrdering, History, Partitions},
+    },
 };
 
 /// Turns the result of a call into output records.
@@ -28,19 +33,6 @@ pub(super) struct Kind<K, V, W, S, K2, V2> {
     pub(super) state: Option<SharedSerde<S>>,
     pub(super) derived: Derived<K2, V2>,
     pub(super) forward: Forward<K, W, K2, V2>,
-}
-
-/// Wraps the operator's factory, to report to `build()` whether the operator keeps its records in order.
-struct AsyncFactory(Holding, Arc<dyn NodeFactory>);
-
-impl NodeFactory for AsyncFactory {
-    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
-        self.1.instantiate(scope)
-    }
-
-    fn holding(&self) -> Option<Holding> {
-        Some(self.0)
-    }
 }
 
 fn held_store<K: 'static>(operator: &str, key: &SharedSerde<K>) -> StoreBuilder {
@@ -65,7 +57,6 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         } = options;
         let (mut builder, name) = (self.builder.borrow_mut(), settings.name.clone());
         builder.check_name(&name);
-        builder.opt_in(&name, settings.takes_history);
         let is_ignored = settings.batch.is_some() && !kind.is_batched;
         if let Some(problem) = settings
             .problem()
@@ -81,10 +72,12 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
             let store = Store::<K, S>::key_value(name.clone()).with(key.clone(), state);
             stores.push(store.resolve(&mut builder));
         }
-        let holding = Holding {
+        let ordering = CallOrdering {
             keeps_order: settings.order == CallOrder::Input,
             allows_reordering: settings.allows_reordering,
         };
+        let partitions = kind.state.as_ref().map_or(Partitions::Warn, |_| Partitions::Reject);
+        let operator = topology::Operator::call(ordering, partitions, History::if_opted_in(settings.takes_history));
         let (store, forward, derived) = (stores[0].spec.name.clone(), kind.forward, kind.derived);
         let (state, function) = (kind.state, kind.function);
         let plan = Arc::new(Plan {
@@ -107,14 +100,15 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
                     Box::new(move |cx, record| forward(&children, cx, record)),
                 )
             });
-            writer.add_processor(name, parents, Arc::new(AsyncFactory(holding, open)));
+            writer.add_processor(name, parents, operator.clone(), open);
             for store in &stores {
                 writer.add_store(store.clone(), std::slice::from_ref(name));
             }
         };
-        let mut node = GraphNode::new(name.clone(), write);
-        // Keeps the optimizer from moving a repartition upstream of the operator.
-        node.value_changing = true;
-        self.derived(builder.add(&[self.node], node), name, derived)
+        self.derived(
+            builder.add(&[self.node], name.clone(), Step::ChangesValues, write),
+            name,
+            derived,
+        )
     }
 }

@@ -1,5 +1,5 @@
 //! The nodes, topics and the store of a foreign-key join, in the order and with the names of Kafka Streams.
-use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
+use std::{cell::RefCell, collections::BTreeSet, slice::from_ref, sync::Arc};
 
 use millstream_state::{LoggedHeaders, StoreKind};
 
@@ -15,10 +15,10 @@ use crate::{
         getter::{View, key_value},
     },
     topology::{
-        Builder, GraphNode, Hazard, InternalTopic, Risk, Route, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
+        Builder, Hazard, InternalTopic, Operator, Risk, Route, SinkTarget, Step, StoreBuilder, TopicKind,
+        TopologyWriter,
         keys::{self, Content, KeyFormat},
         manifest::{self, Settings},
-        node::Role,
     },
 };
 
@@ -166,7 +166,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             })
             .into_table_join_side())
         });
-        writer.add_processor(&names.subscribe, std::slice::from_ref(&self.primary_name), subscribe);
+        let parents = from_ref(&self.primary_name);
+        writer.add_processor(&names.subscribe, parents, Operator::map(), subscribe);
         if let Some(emitted) = &self.emitted {
             writer
                 .retractions
@@ -192,15 +193,10 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             partitioner,
         });
         let target = SinkTarget::Internal(topic.clone());
-        writer.add_sink(
-            &names.registration_sink,
-            target,
-            std::slice::from_ref(&names.subscribe),
-            sink,
-        );
+        let parents = from_ref(&names.subscribe);
+        writer.add_sink(&names.registration_sink, target, parents, Operator::map(), sink);
         let source = source_factory(nullable, shared(SubscriptionSerde), TimestampExtractor::Record);
-        writer.add_source(&names.registration_source, SourceTopics::Internal(topic), None, source);
-        writer.set_role(&names.registration_source, Role::TableUpdates);
+        writer.add_reader(&names.registration_source, topic, TopicKind::Subscriptions, source);
     }
 
     fn write_responders(self: &Arc<Self>, writer: &mut TopologyWriter, route: Option<Arc<Route>>) {
@@ -219,7 +215,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         });
         writer.add_processor(
             &names.receive,
-            std::slice::from_ref(&names.registration_source),
+            from_ref(&names.registration_source),
+            Operator::subscriptions(),
             receive,
         );
         let includes_foreign_key = self.has_unstable_hash();
@@ -236,7 +233,12 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 response: RefCell::default(),
             }))
         });
-        writer.add_processor(&names.respond_now, std::slice::from_ref(&names.receive), respond_now);
+        writer.add_processor(
+            &names.respond_now,
+            from_ref(&names.receive),
+            Operator::map(),
+            respond_now,
+        );
         let parts = self.clone();
         let respond_all = factory(move |scope| {
             // A new join has no subscriptions to respond to, but the foreign table must still contain all its rows.
@@ -259,7 +261,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         });
         writer.add_processor(
             &names.respond_all,
-            std::slice::from_ref(&self.foreign_name),
+            from_ref(&self.foreign_name),
+            Operator::map(),
             respond_all,
         );
         writer.add_store(self.store(primary), &[names.receive.clone(), names.respond_all.clone()]);
@@ -294,14 +297,13 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         let topic = InternalTopic::repartition(&names.response_topic, None);
         let target = SinkTarget::Internal(topic.clone());
         let parents = [names.respond_now.clone(), names.respond_all.clone()];
-        writer.add_sink(&names.response_sink, target, &parents, sink);
+        writer.add_sink(&names.response_sink, target, &parents, Operator::map(), sink);
         let source = source_factory(
             self.key.clone(),
             shared(SubscriptionResponseSerde),
             TimestampExtractor::Record,
         );
-        writer.add_source(&names.response_source, SourceTopics::Internal(topic), None, source);
-        writer.set_role(&names.response_source, Role::ForeignKeyResponses);
+        writer.add_reader(&names.response_source, topic, TopicKind::Responses, source);
     }
 
     /// Returns the partitioner that sends a response to the task of its primary row. It uses the user's partitioner if
@@ -344,7 +346,12 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 buffer: RefCell::default(),
             }))
         });
-        writer.add_processor(&names.resolve, std::slice::from_ref(&names.response_source), resolve);
+        writer.add_processor(
+            &names.resolve,
+            from_ref(&names.response_source),
+            Operator::map(),
+            resolve,
+        );
         for store in &self.primary.stores {
             writer.connect(&names.resolve, store);
         }
@@ -406,12 +413,12 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             }
             let planned = planned.as_ref().filter(|_| stored);
             let rows = result_rows(planned.map(|p| p.plan.clone()), state.send_old.get());
-            writer.add_processor(name, std::slice::from_ref(&parts.names.resolve), rows);
+            writer.add_processor(name, from_ref(&parts.names.resolve), Operator::map(), rows);
             if let Some(planned) = planned {
-                writer.add_store(planned.store.clone(), std::slice::from_ref(name));
+                writer.add_store(planned.store.clone(), from_ref(name));
             }
         };
-        let node = builder.add(&[self.node, other.node], GraphNode::new(result.clone(), write));
+        let node = builder.add(&[self.node, other.node], result.clone(), Step::Other, write);
         let (key_serde, value_serde) = serdes.filter(|_| has_format).unzip();
         KTable {
             builder: self.builder.clone(),

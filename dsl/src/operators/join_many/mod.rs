@@ -26,7 +26,7 @@ use self::{
     sinks::{KeySink, RecordSink, Request, RowSink, Topic},
 };
 use crate::{
-    engine::{AnyPort, BoxError, ProcessError, factory::ObservesOrder, port},
+    engine::{AnyPort, BoxError, ProcessError, port},
     operators::requests::Hop,
     options::Joined,
     serde::{BytesSerde, OptionSerde, SharedSerde},
@@ -37,10 +37,10 @@ use crate::{
         getter::{View, key_value},
     },
     topology::{
-        GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter,
+        GraphNode, InternalTopic, Operator, SinkTarget, Step, TopicKind, TopologyWriter,
         growth::{Destination, by_key},
         manifest::{Kind, Settings},
-        node::Role,
+        operator::Time,
     },
 };
 
@@ -147,11 +147,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             writer.own_updates.push((lookup, own_updates));
             join.write_result(writer);
         };
-        let mut node = GraphNode::new(name.clone(), write);
-        (node.value_changing, node.joins_null_keys) = (true, true);
+        let mut node = GraphNode::new(name.clone(), Step::ChangesValues, write);
+        node.joins_null_keys = true;
         KStream {
             builder: self.builder.clone(),
-            node: builder.add(&[self.node], node),
+            node: builder.add_node(&[self.node], node),
             name,
             key_serde,
             value_serde: None,
@@ -176,14 +176,20 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
 
     fn add_sink(
         self: &Arc<Self>,
-        content: &str,
+        (content, operator): (&str, Operator),
         parent: &Arc<str>,
         writer: &mut TopologyWriter,
         open: fn(&Self, Topic) -> AnyPort,
     ) {
         let (join, name) = (self.clone(), self.named(&format!("{content}-sink")));
         let sink = factory(move |scope| Ok(open(&join, Topic::of(scope)?)));
-        writer.add_sink(&name, SinkTarget::Internal(self.topic(content)), from_ref(parent), sink);
+        writer.add_sink(
+            &name,
+            SinkTarget::Internal(self.topic(content)),
+            from_ref(parent),
+            operator,
+            sink,
+        );
     }
 
     fn add_source(&self, content: &str, writer: &mut TopologyWriter) -> Arc<str> {
@@ -192,7 +198,7 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
             Arc::new(OptionSerde::new(BytesSerde)),
         );
         let source = source_factory_without_key_bytes::<Option<Vec<u8>>, Vec<u8>>(key, Arc::new(BytesSerde));
-        writer.add_source(&name, SourceTopics::Internal(self.topic(content)), None, source);
+        writer.add_reader(&name, self.topic(content), TopicKind::Repartition, source);
         name
     }
 
@@ -204,16 +210,15 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
                 sinks: scope.children()?,
             }))
         });
-        writer.add_processor(&name, parents, select);
-        self.add_sink("records", &name, writer, |join, topic| {
+        writer.add_processor(&name, parents, Operator::map(), select);
+        self.add_sink(("records", Operator::map()), &name, writer, |join, topic| {
             let (key, last_ids) = (join.key.clone(), RefCell::default());
             port::<K, Request<KT>>(RecordSink { topic, key, last_ids })
         });
-        self.add_sink("keys", &name, writer, |join, topic| {
+        self.add_sink(("keys", Operator::send_keys()), &name, writer, |join, topic| {
             let key = join.table_key.clone();
             port::<K, Request<KT>>(KeySink { topic, key })
         });
-        writer.set_role(&self.named("keys-sink"), Role::JoinManyKeys);
     }
 
     /// Returns the name of the node that reads the table.
@@ -233,12 +238,14 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
                 sink: scope.children()?,
             }))
         });
-        writer.add_processor(&name, from_ref(&source), Arc::new(ObservesOrder(find)));
+        writer.add_processor(&name, from_ref(&source), Operator::lookup(Time::Unchanged), find);
         for store in &view.stores {
             writer.connect(&name, store);
         }
         writer.copartition(&Vec::from_iter(table_sources.iter().cloned().chain([source])));
-        self.add_sink("rows", &name, writer, |_, topic| port(RowSink(topic)));
+        self.add_sink(("rows", Operator::map()), &name, writer, |_, topic| {
+            port(RowSink(topic))
+        });
         name
     }
 
@@ -262,8 +269,7 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
                 children: scope.children()?,
             }))
         });
-        writer.add_processor(&self.name, &sources, result);
-        writer.set_role(&self.name, Role::JoinMany);
+        writer.add_processor(&self.name, &sources, Operator::collect_rows(), result);
         let mut store = operator_store(self.named("parts"), Settings::of(Kind::Processor));
         // A move needs drained topics, so no record waits. The new tasks are new senders.
         store.mover = Some(Arc::new(|_, _| Ok(by_key(|_, _| Ok(Destination::Omitted)))));

@@ -15,7 +15,7 @@ use crate::{
     serde::{SharedSerde, serde_options},
     store::{Queryable, Store, timers::timer_store},
     stream::KStream,
-    topology::{Builder, GraphNode, StoreBuilder, TopologyWriter, Ttl},
+    topology::{Builder, Operator, Step, StoreBuilder, TopicKind, TopologyWriter, Ttl},
 };
 
 /// The options of [`KStream::process_keyed`]. `V` is the type of the state.
@@ -209,13 +209,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, O> {
         let keyed: Keyed<K, S> = keyed.into();
         self.builder.borrow_mut().check_name(&keyed.name);
-        let input = keyed_input(self, &keyed.name, keyed.key.clone(), None);
+        let input = keyed_input(self, &keyed.name, (keyed.key.clone(), None), TopicKind::Repartition);
         let mut processing = Processing::new();
         let stores = keyed.stores(&mut self.builder.borrow_mut(), input.key_serde.as_ref());
         stores.into_iter().for_each(|store| processing.add(store));
         let f: Function<K, V, S, O> = Arc::new(f);
         let factory = process_node::<K, V, K, O, _>(move || KeyedProcessor::new(f.clone()));
-        let output = input.add_processor(keyed.name.clone(), input.new_value(), factory, processing);
+        let output = input.add_processor(
+            keyed.name.clone(),
+            input.new_value(),
+            (Operator::keyed_processor(), factory),
+            processing,
+        );
         if input.sources.len() < 2 {
             return output;
         }
@@ -225,7 +230,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let copartition = move |_: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| writer.copartition(&sources);
         self.builder
             .borrow_mut()
-            .add(&[output.node], GraphNode::new(keyed.name, copartition));
+            .add(&[output.node], keyed.name, Step::Other, copartition);
         output
     }
 }

@@ -19,7 +19,7 @@ use crate::{
         requests::{Progress, ticket_of},
     },
     operators::merge::pass_through,
-    topology::{TopologyWriter, node::NodeKind},
+    topology::{Operator, TopologyWriter, node::NodeKind},
 };
 
 /// Returns the reply to a dropped request. It omits the text of an error, which may have the data of other callers.
@@ -53,7 +53,7 @@ pub(super) fn add_reporter(writer: &mut TopologyWriter, index: usize) -> Arc<str
         );
     }
     let (name, parent) = (reporter_name(&node.name), node.name.clone());
-    writer.add_processor(&name, &[parent], pass_through::<Vec<u8>, ReplyState>());
+    writer.add_processor(&name, &[parent], Operator::map(), pass_through::<Vec<u8>, ReplyState>());
     name
 }
 

@@ -39,8 +39,7 @@ use crate::{
     store::Store,
     stream::{Consumed, KStream, SinkOptions, StreamsBuilder, TimestampExtractor, sink_factory},
     topology::{
-        Builder, GraphNode, SinkTarget, StoreBuilder, TopicRef, TopologyWriter,
-        node::{NodeKind, Role},
+        Builder, Operator, SinkTarget, Step, StoreBuilder, TopicKind, TopicRef, TopologyWriter, node::NodeKind,
         requests::RequestSource,
     },
 };
@@ -217,10 +216,8 @@ impl StreamsBuilder {
             write_requests(writer, parents, &source, &checks);
             writer.add_store(ids.clone(), std::slice::from_ref(&source.admit));
         };
-        let mut node = GraphNode::new(name.clone(), write);
-        node.value_changing = true;
         KStream {
-            node: builder.add(&[input.node], node),
+            node: builder.add(&[input.node], name.clone(), Step::ChangesValues, write),
             name,
             ..input
         }
@@ -248,10 +245,14 @@ fn write_requests<K: 'static, V: 'static>(
         .broker_time_topics
         .extend(by_arrival.then(|| checks.topic.clone()));
     let admit = admit::admit::<K, V>(checks.key.clone(), source.retries.clone(), by_arrival);
-    writer.add_processor(&source.admit, parents, admit);
-    writer.set_role(&source.admit, Role::Requests);
+    writer.add_processor(&source.admit, parents, Operator::admit_requests(), admit);
     let retries = pass_through::<Vec<u8>, ReplyState>();
-    writer.add_processor(&source.retries, std::slice::from_ref(&source.admit), retries);
+    writer.add_processor(
+        &source.retries,
+        std::slice::from_ref(&source.admit),
+        Operator::map(),
+        retries,
+    );
     writer.requests.push(source.clone());
 }
 
@@ -319,12 +320,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 return;
             };
             let respond = nodes::respond::<K, V>(value.clone(), source.reply_topics.clone());
-            writer.add_processor(&source.respond, parents, respond);
+            writer.add_processor(&source.respond, parents, Operator::map(), respond);
             let serdes = outbox::reply_serdes(&value);
             outbox::add_sinks(writer, &source.respond, &source.reply_topics, Some(&serdes));
             write_reply_store(writer, &source);
         };
-        builder.add(&[self.node], GraphNode::new(name, write));
+        builder.add(&[self.node], name, Step::Other, write);
     }
 }
 
@@ -340,6 +341,9 @@ fn add_retries_topic(writer: &mut TopologyWriter, retries: &Arc<str>) -> Arc<str
     // This is no custom partitioner for a deployment or a move, because it includes the default partition.
     let partitioner = |_: &str, token: &Vec<u8>, _: &ReplyState, count: i32| token::possible_partitions(token, count);
     for node in &mut writer.nodes[first..] {
+        if let NodeKind::Source { kind, .. } = &mut node.kind {
+            *kind = TopicKind::Retries;
+        }
         if let NodeKind::Sink {
             target: SinkTarget::Internal(topic),
             factory,
@@ -376,7 +380,12 @@ fn add_topics(writer: &mut TopologyWriter, source: &RequestSource, hops: &[(usiz
             }
         }
         outcomes = format!("{}-or-error", source.respond).into();
-        writer.add_processor(&outcomes, &last_hops, pass_through::<Vec<u8>, ReplyState>());
+        writer.add_processor(
+            &outcomes,
+            &last_hops,
+            Operator::map(),
+            pass_through::<Vec<u8>, ReplyState>(),
+        );
     }
     inputs.push(add_topic(writer, &source.respond, outcomes));
     writer.copartition(&inputs);
@@ -393,8 +402,7 @@ fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
     };
     let name = &source.replies.spec.name;
     let repeat = nodes::repeat(source.reply_topics.clone(), writer.has_arrival_times(), may_wait);
-    writer.add_processor(name, &inputs, repeat);
-    writer.set_role(name, Role::Requests);
+    writer.add_processor(name, &inputs, Operator::store_replies(), repeat);
     writer.add_store(store, std::slice::from_ref(name));
     outbox::add_sinks(writer, name, &source.reply_topics, None);
 }

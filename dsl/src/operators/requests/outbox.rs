@@ -14,7 +14,7 @@ use crate::{
     },
     serde::{Serde, SerdeError, SharedSerde, TopicSerdes, UnitSerde},
     stream::{SinkOptions, sink_factory},
-    topology::{SinkTarget, TopologyWriter},
+    topology::{Operator, SinkTarget, TopologyWriter, operator::History},
 };
 
 struct Delivery {
@@ -85,7 +85,13 @@ pub(super) fn add_sinks(
         });
         let sink: Arc<dyn NodeFactory> = Arc::new(ReplySink(sink, serdes.cloned()));
         let target = SinkTarget::Topic(topic.clone());
-        writer.add_sink(&sink_name(node, topic), target, std::slice::from_ref(node), sink);
+        writer.add_sink(
+            &sink_name(node, topic),
+            target,
+            std::slice::from_ref(node),
+            Operator::sink(History::Skips),
+            sink,
+        );
     }
 }
 

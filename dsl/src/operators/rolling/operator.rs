@@ -18,9 +18,8 @@ use super::{
 };
 use crate::{
     engine::{
-        Children, DropReason, NodeFactory, NodeScope, ProcessError, ProcessResult, Receiver, Record, TaskContext,
-        Timing,
-        factory::{ObservesOrder, factory},
+        Children, DropReason, NodeScope, ProcessError, ProcessResult, Receiver, Record, TaskContext,
+        factory::factory,
         grace::Grace,
         marks::Mark,
         port,
@@ -32,7 +31,11 @@ use crate::{
         composite::{key_of, operator_store},
     },
     table::getter,
-    topology::{StoreBuilder, keys::EmbeddedKey},
+    topology::{
+        self, Declared, StoreBuilder,
+        keys::EmbeddedKey,
+        operator::{Span, Timing},
+    },
 };
 
 type MapRecord<V, W> = Box<dyn Fn(&V, &Features, &mut Vec<usize>) -> W + Send + Sync>;
@@ -72,7 +75,7 @@ impl<V: 'static> Rolling<V> {
         key: SharedSerde<K>,
         output: Output<V, W>,
         takes_events: bool,
-    ) -> (StoreBuilder, Arc<dyn NodeFactory>) {
+    ) -> (StoreBuilder, Declared) {
         self.plan.columns = self.plan.name_columns();
         let (plan, extractors) = (Arc::new(self.plan), Arc::<[_]>::from(self.extractors));
         let serde = Arc::new(FeaturesSerde::new(plan.clone()));
@@ -86,10 +89,8 @@ impl<V: 'static> Rolling<V> {
         store.mover = Some(super::growth::mover(Arc::new(key.clone())));
         let timing = Timing {
             store: plan.name.clone(),
-            span_ms: Some(0),
+            span: Span::Fixed(0),
             holds: false,
-            is_window: false,
-            has_inclusive_end: false,
         };
         let definition = Arc::new(Definition {
             plan,
@@ -119,7 +120,7 @@ impl<V: 'static> Rolling<V> {
                 false => port::<K, V>(scope.on_time(operator)),
             })
         });
-        (store, timing.of(Arc::new(ObservesOrder(factory))))
+        (store, (topology::Operator::rolling(timing), factory))
     }
 }
 

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     engine::{Children, ProcessResult, Receiver, Record, TaskContext},
     stream::KStream,
+    topology::Operator,
 };
 
 /// An input of the operator. It is never serialized.
@@ -43,10 +44,12 @@ fn events<K: 'static, U: 'static, V: 'static>(
     convert: impl Fn(&U) -> Result<Event<V>> + Send + Sync + 'static,
 ) -> KStream<K, Event<V>> {
     let convert = Arc::new(convert);
-    stream.chain(name, stream.new_value(), move |scope, children| ToEvent {
-        name: scope.name().clone(),
-        convert: convert.clone(),
-        children,
+    stream.chain(Operator::map(), name, stream.new_value(), move |scope, children| {
+        ToEvent {
+            name: scope.name().clone(),
+            convert: convert.clone(),
+            children,
+        }
     })
 }
 

@@ -20,10 +20,9 @@ use crate::{
     stream::KStream,
     table::{KTable, view::StoredView},
     topology::{
-        GraphNode, TopologyWriter,
+        Operator, Step, TopicKind, TopologyWriter,
         keys::EmbeddedKey,
         manifest::{Kind, Setting, Settings},
-        node::Role,
     },
 };
 
@@ -104,10 +103,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let lists: Arc<str> = format!("{name}-lists").into();
             let merge = merge::operator(planned.plan.clone(), lists.clone(), n, N::IS_FLOAT, send_old.get());
-            writer.add_processor(name, parents, merge);
-            parents
-                .iter()
-                .for_each(|source| writer.set_role(source, Role::TableUpdates));
+            writer.add_processor(name, parents, Operator::merge_rankings(), merge);
             writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             let scores = if N::IS_FLOAT { "float" } else { "integer" };
             let settings = Settings::of(Kind::Ranking)
@@ -120,7 +116,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let node = self
             .builder
             .borrow_mut()
-            .add(&[lists.node], GraphNode::new(name.clone(), write));
+            .add(&[lists.node], name.clone(), Step::Other, write);
         view.into_table(&self.builder, (node, name.clone()), lists.sources, Some(name))
     }
 
@@ -137,7 +133,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         ];
         let factory = local::operator(ranking);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, factory.clone());
+            writer.add_processor(name, parents, Operator::rank_rows(), factory.clone());
             let mut store = operator_store(name.clone(), Settings::of(Kind::Ranking)).repeating_output();
             store.embedded_keys = keys.to_vec();
             store.mover = Some(mover.clone());
@@ -147,7 +143,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let node = self
             .builder
             .borrow_mut()
-            .add(&[self.node], GraphNode::new(name.clone(), write));
+            .add(&[self.node], name.clone(), Step::Other, write);
         let lists = KStream {
             builder: self.builder.clone(),
             node,
@@ -157,6 +153,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             sources: self.sources.clone(),
             repartition_required: true,
         };
-        keyed_input(&lists, topic, key, Some(Vec::<u8>::default_serde()))
+        keyed_input(
+            &lists,
+            topic,
+            (key, Some(Vec::<u8>::default_serde())),
+            TopicKind::TableUpdates,
+        )
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     store::composite::operator_store,
     table::output::RowsPlan,
     topology::{
-        StoreBuilder, TopologyWriter, Ttl,
+        Operator, StoreBuilder, TopologyWriter, Ttl,
         growth::{Destination, by_key},
         keys::EmbeddedKey,
         manifest::{Kind, Setting, Settings},
@@ -213,7 +213,12 @@ impl<K: 'static, V: 'static, I: 'static, N: Numeric> Definition<K, V, I, N> {
         send_old: bool,
     ) {
         let (top, scores) = (&self.top, self.scores_store());
-        writer.add_processor(&top.name, parents, operator::operator(self.clone(), send_old));
+        writer.add_processor(
+            &top.name,
+            parents,
+            Operator::top_values(),
+            operator::operator(self.clone(), send_old),
+        );
         lists.settings = top.settings::<N>(Kind::Table).with(Setting::N, top.n);
         let index = scores.ttl.map(|_| {
             let mut index = StoreBuilder::new(Settings::of(Kind::Index), scores.spec.score_index());

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::StoreKind;
 
-use super::time_flow::{Flow, TimeFlow};
+use super::{flow::EventTimeFlow, time_flow::TimeFlow};
 use crate::topology::{
-    Hazard, OrderPlan, Subtopology, TopicRef, TopologyWriter,
-    node::{Node, Role, is_window_suppression, operator_parts, reachable_from, store_users, timing},
+    OrderPlan, Subtopology, TopicRef, TopologyWriter,
+    node::{Node, is_window_suppression, operator_parts, reachable_from, store_users, timing},
+    operator::{State, Time},
 };
 
 /// How time reaches one operator.
@@ -25,15 +26,15 @@ pub(super) struct NodeClock {
 /// The clocks by node index. An operator without an entry keeps the time rules of an unordered topology.
 pub(super) type ClockPlan = BTreeMap<usize, NodeClock>;
 
-fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
+fn lanes(nodes: &[Node], flows: &[EventTimeFlow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
     let sources = operator_parts(nodes, index).flat_map(|part| &flows[part].sources);
     let topics = sources.flat_map(|source| nodes[*source].source_topics());
     topics.filter_map(|topic| order.lane_of(&topic)).collect()
 }
 
-/// Returns the nodes whose records can be arbitrarily far behind the clock, and warns about those with due work.
+/// Returns the nodes whose records can be arbitrarily far behind the clock.
 fn detached_from_clock(
-    writer: &mut TopologyWriter,
+    writer: &TopologyWriter,
     subtopologies: &[Subtopology],
     due_work_nodes: &BTreeSet<usize>,
     has_one_lane: impl Fn(usize) -> bool,
@@ -45,30 +46,17 @@ fn detached_from_clock(
     for (index, node) in nodes.iter().enumerate() {
         let reads_own_output = node.source_topics().iter().any(is_own_output);
         let is_in_cycle = due_work_nodes.contains(&index) && !has_one_lane(index);
-        if !(reads_own_output || is_in_cycle || node.role == Role::Processor(None)) {
+        if !(reads_own_output || is_in_cycle || matches!(node.operator.time, Time::Hold(None))) {
             continue;
         }
-        let mut affected = reachable_from(nodes, index);
-        affected.extend(is_in_cycle.then_some(index));
-        // Warn only about a custom processor without `hold`. Re-read output and cycles have their own hazards.
-        if node.role == Role::Processor(None)
-            && let Some(target) = affected.intersection(due_work_nodes).next()
-        {
-            let [processor, target] = [index, *target].map(|n| writer.name_with_location(n));
-            let text = format!(
-                "{processor} may forward records with earlier timestamps, so {target} follows only the records of its own partition and its \
-                 results can differ on a backlog; declare how old they can be with Processing::hold, which is \
-                 .hold(Duration::ZERO) if the processor keeps the timestamps"
-            );
-            writer.hazards.push(Hazard::new(&node.name, text));
-        }
-        all.extend(affected);
+        all.extend(reachable_from(nodes, index));
+        all.extend(is_in_cycle.then_some(index));
     }
     all
 }
 
 pub(super) fn plan(
-    writer: &mut TopologyWriter,
+    writer: &TopologyWriter,
     subtopologies: &[Subtopology],
     order: &OrderPlan,
     time: &TimeFlow,
@@ -112,11 +100,11 @@ pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies
             .enumerate()
             .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())
             .map(|(_, n)| {
-                let margin = match (nodes[n].role, timing(&nodes[n])) {
+                let margin = match (&nodes[n].operator.state, timing(&nodes[n])) {
                     _ if crate::engine::mutants::is_injected("RetentionHidesOpenRows") => 0,
-                    (Role::Processor(_), _) => 0,
+                    (State::Custom, _) => 0,
                     // Creating a sliding window reads the window that ends 1 ms before the new window starts.
-                    (_, Some(timing)) if timing.has_inclusive_end => 2,
+                    (_, Some(timing)) if timing.span.has_inclusive_end() => 2,
                     _ => 1,
                 };
                 clocks.get(&n).map_or(0, |clock| clock.lag_ms).saturating_add(margin)

@@ -2,17 +2,19 @@
 use crate::{
     engine::exact::ExactRules,
     topology::{
-        OrderPlan, Risk, TopologyWriter,
-        node::{Role, parents},
+        Risk, TopicKind,
+        node::parents,
+        rules::{Plan, refused_topics},
     },
 };
 
-pub(super) fn plan(writer: &TopologyWriter, order: &OrderPlan) -> ExactRules {
+pub(super) fn plan(plan: &Plan<'_>) -> ExactRules {
+    let writer = plan.writer;
     if !writer.event_time.exact {
         return ExactRules::default();
     }
     let (nodes, refuses) = (&writer.nodes, |risk| !writer.accepted.contains(&risk));
-    let sources = (0..nodes.len()).filter(|n| matches!(nodes[*n].role, Role::TableUpdates | Role::ForeignKeyResponses));
+    let sources = (0..nodes.len()).filter(|n| nodes[*n].topic_kind().is_some_and(TopicKind::has_table_updates));
     let with_neighbours = sources.flat_map(|n| [parents(nodes, n), vec![n], nodes[n].children.clone()].concat());
     let globals = writer.global_stores.iter();
     let versioned = globals.filter(|store| store.lead_ms.is_some() && refuses(Risk::UnversionedGlobalTable));
@@ -22,7 +24,7 @@ pub(super) fn plan(writer: &TopologyWriter, order: &OrderPlan) -> ExactRules {
         refuses_punctuations: refuses(Risk::Punctuation),
         refuses_missing_history: refuses(Risk::MissingHistory),
         refused_stores: versioned.map(|store| store.spec.name.clone()).collect(),
-        refused_topics: super::outputs::refused_topics(writer, order),
+        refused_topics: refused_topics(plan),
         table_update_nodes: with_neighbours.map(|n| nodes[n].name.clone()).collect(),
     }
 }

@@ -4,10 +4,10 @@
 //! group rejects a member that declares additional requirements. Their topics are checked at start-up instead.
 use std::collections::BTreeSet;
 
-use super::outputs::{is_output, same_topic};
 use crate::topology::{
     InternalTopic, Risk, TopicRef, TopologyWriter,
-    node::{Role, ancestors, operator_parts, store_owner, store_users, topics_read},
+    node::{ancestors, operator_parts, same_topic, store_owner, store_users, topics_read},
+    operator::{Partitions, State},
 };
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
@@ -47,13 +47,13 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
         let Some(index) = store_owner(nodes, &store.spec.name) else {
             continue;
         };
-        let is_custom = |n: &usize| writer.event_time.exact && matches!(nodes[*n].role, Role::Processor(_));
+        let is_custom = |n: &usize| writer.event_time.exact && nodes[*n].operator.state == State::Custom;
         let processors = store_users(nodes, &store.spec.name).filter(is_custom);
         let upstream = operator_parts(nodes, index)
             .chain(processors)
             .flat_map(|part| ancestors(nodes, part));
         let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
-        let is_required = writer.keyed_operators.contains(&nodes[index].name);
+        let is_required = nodes[index].operator.partitions == Partitions::Reject;
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
         if topics.len() > 1 && !found.iter().any(is_known) {
             found.push(KeyedInputs {
@@ -66,7 +66,7 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
         }
     }
     let orders_output = writer.event_time.exact && !writer.accepted.contains(&Risk::OutputOrder);
-    for sink in (0..nodes.len()).filter(|n| orders_output && is_output(writer, &nodes[*n])) {
+    for sink in (0..nodes.len()).filter(|n| orders_output && writer.is_output(&nodes[*n])) {
         let upstream = same_topic(nodes, sink).flat_map(|n| ancestors(nodes, n));
         let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
         if topics.len() > 1 && !found.iter().any(|known| known.is_sink && known.topics == topics) {

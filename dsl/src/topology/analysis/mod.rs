@@ -1,5 +1,6 @@
 //! Derives ordering, clocks, deadlines and routes from the graph, once its topic names are final.
 //!
+//! - `flow` derives what reaches each node. `rules/` compares that with what the node needs.
 //! - `ordering` groups inputs that wait for each other into *lanes*.
 //! - `clocks` decides which operators follow the clock of their lane, and how far each stays behind.
 //! - `time_flow` keeps each clock behind the results that are still held upstream.
@@ -12,10 +13,9 @@ pub(super) mod changelog_order;
 mod clocks;
 pub(super) mod deadlines;
 mod exact_rules;
-mod hazards;
+pub(super) mod flow;
 pub(super) mod keyed_inputs;
 pub(super) mod ordering;
-mod outputs;
 pub(super) mod own_updates;
 pub(super) mod routes;
 pub(super) mod time_dependence;
@@ -26,7 +26,8 @@ use std::{collections::HashMap, sync::Arc};
 use super::{
     ChangelogOrder, EventTime, HistoryPlan, InterleavingPlan, InternalTopic, KeyedInputs, OrderPlan, Route,
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyWriter,
-    node::{Node, Role, async_settings},
+    node::{Node, async_settings},
+    rules::{self, Plan},
     time_flow::TimeFlow,
 };
 use crate::engine::{exact::ExactRules, mutants::is_injected};
@@ -47,11 +48,20 @@ pub(crate) struct Analysis {
 
 impl Analysis {
     /// Also adds hazards to `writer`, and extends the retention of stores whose clocks lag.
-    pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology]) -> Self {
-        let time = TimeFlow::new(&writer.nodes, &writer.stores);
-        let mut order = ordering::plan(writer, subtopologies, &time);
+    pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology], flows: &[flow::Flow]) -> Self {
+        let time = TimeFlow::new(&writer.nodes, &writer.stores, flows);
+        let (mut order, conflicts) = ordering::plan(writer, subtopologies, &time);
         own_updates::apply(writer, &mut order);
-        writer.hazards.extend(hazards::find(writer, &order));
+        let plan = Plan {
+            writer,
+            nodes: &writer.nodes,
+            flows,
+            time: &time,
+            order: &order,
+            conflicts: &conflicts,
+        };
+        let (hazards, exact_rules) = (rules::check(&plan), exact_rules::plan(&plan));
+        writer.hazards.extend(hazards);
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);
         if writer.event_time != EventTime::default() {
@@ -64,7 +74,7 @@ impl Analysis {
             _ => None,
         };
         Self {
-            exact_rules: exact_rules::plan(writer, &order),
+            exact_rules,
             time,
             order,
             clocks,
@@ -137,7 +147,7 @@ impl Topology {
     }
 
     pub fn has_requests(&self) -> bool {
-        self.inner.nodes.iter().any(|node| node.role == Role::Requests)
+        self.inner.nodes.iter().any(Node::stores_replies)
     }
 
     /// Whether a source topic is read with `StreamsBuilder::requests`, without a repartition.
@@ -147,6 +157,6 @@ impl Topology {
         let readers = nodes.iter().filter(|node| node.source_topics().contains(&topic));
         readers
             .flat_map(|node| &node.children)
-            .any(|n| nodes[*n].role == Role::Requests)
+            .any(|n| nodes[*n].stores_replies())
     }
 }

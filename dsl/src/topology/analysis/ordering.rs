@@ -11,11 +11,9 @@ use std::{
 
 use super::time_flow::TimeFlow;
 use crate::topology::{
-    Hazard, Risk, SinkTarget, SourceTopics, Subtopology, TopicRef, TopologyWriter,
-    node::{
-        Node, NodeKind, Role, async_settings, descendants, internal_sink, is_foreign_key_topic, is_internal, reachable,
-        store_owner,
-    },
+    SinkTarget, SourceTopics, StoreBuilder, Subtopology, TopicKind, TopicRef, TopologyWriter,
+    node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
+    operator::{Output, Time},
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
@@ -130,31 +128,32 @@ fn disable_caches(writer: &mut TopologyWriter) {
         store.spec.caching &= downstream.iter().map(|n| &nodes[*n]).all(|node| {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
-        let emits_updates = store.forwards_expiry && !nodes[owner].holds_results();
-        let only_writes = |node: &Node| node.sink_topic().is_some() || node.role == Role::ToStream;
-        let observer = downstream.iter().map(|n| &nodes[*n]).find(|node| !only_writes(node));
-        let Some(observer) = observer.filter(|_| store.spec.caching && emits_updates) else {
-            continue;
-        };
-        if store.default_caching {
+        if store.default_caching && cache_observer(nodes, store).is_some() {
             store.spec.caching = crate::engine::mutants::is_injected("CacheBeforeFilter");
-        } else {
-            let text = format!(
-                "commits decide which updates of {} reach {}, so results can differ on a backlog; remove caching(true) to \
-                 forward every update",
-                store.spec.name, observer.name
-            );
-            writer
-                .hazards
-                .push(Hazard::new(&store.spec.name, text).unless_accepted(Risk::IntermediateResults));
         }
     }
+}
+
+/// Returns a node that does more with the updates of a cached store than to write them to a topic.
+pub(crate) fn cache_observer<'a>(nodes: &'a [Node], store: &StoreBuilder) -> Option<&'a Node> {
+    let owner = store_owner(nodes, &store.spec.name)?;
+    let emits_updates = store.forwards_expiry && !nodes[owner].holds_results();
+    let only_writes = |node: &Node| node.sink_topic().is_some() || node.operator.output == Output::Stream;
+    let mut downstream = descendants(nodes, owner).into_iter().map(|n| &nodes[n]);
+    downstream.find(|node| store.spec.caching && emits_updates && !only_writes(node))
+}
+
+/// Two sources whose records meet in a store, although one feeds the other and so cannot wait for it.
+pub(crate) struct Conflict {
+    pub(crate) store: Arc<str>,
+    pub(crate) topics: [TopicRef; 2],
 }
 
 /// A source node and what its records reach.
 struct Source {
     subtopology: u32,
     topics: Vec<TopicRef>,
+    kind: TopicKind,
     acts_on_time: bool,
     /// Whether one record can reach a node more than once.
     duplicates_records: bool,
@@ -169,14 +168,18 @@ impl Source {
     }
 }
 
-/// Plans the lanes and writers, and adds a hazard for each place where order cannot be guaranteed.
-pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], time: &TimeFlow) -> OrderPlan {
-    let mut plan = OrderPlan::default();
+/// Plans the lanes and writers, and returns each place where order cannot be guaranteed.
+pub(super) fn plan(
+    writer: &TopologyWriter,
+    subtopologies: &[Subtopology],
+    time: &TimeFlow,
+) -> (OrderPlan, Vec<Conflict>) {
+    let (nodes, mut plan, mut conflicts) = (&writer.nodes, OrderPlan::default(), Vec::new());
     if !writer.event_time.ordered {
-        return plan;
+        return (plan, conflicts);
     }
     let sources = sources_to_order(writer, subtopologies, time);
-    let labels = lane_labels(&sources, &mut writer.hazards);
+    let labels = lane_labels(&sources, &mut conflicts);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
         let lane = *lane_of.entry(*label).or_insert_with(|| {
@@ -191,7 +194,9 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], t
         plan.lanes[lane].topics.extend_from_slice(&source.topics);
         let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
         plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
-        let subscribes = |sink: &TopicRef| sink.name().to_lowercase().contains("-subscription-registration-");
+        let subscribes = |sink: &TopicRef| {
+            topic_readers(nodes, sink).all(|n| nodes[n].topic_kind() == Some(TopicKind::Subscriptions))
+        };
         plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.duplicates_records;
         plan.sources.extend_from_slice(&source.topics);
     }
@@ -214,7 +219,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], t
             lanes,
         }));
     }
-    plan
+    (plan, conflicts)
 }
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
@@ -229,11 +234,11 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
     let acts_on_time = |n: &usize| {
         due_work_nodes.contains(n)
             || time.deadline_stores_of(*n).next().is_some()
-            || async_settings(&nodes[*n]).is_some()
-            || matches!(nodes[*n].role, Role::Processor(_) | Role::Requests)
+            || matches!(nodes[*n].operator.time, Time::Call(_) | Time::Hold(_))
+            || nodes[*n].stores_replies()
     };
     let source = |(index, node): (usize, &Node)| {
-        let NodeKind::Source { topics, .. } = &node.kind else {
+        let NodeKind::Source { topics, kind, .. } = &node.kind else {
             return None;
         };
         let downstream = descendants(nodes, index);
@@ -243,13 +248,14 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
             .find(|s| s.nodes.contains(&index))?;
         let duplicates_records = |node: &Node| {
             let paths = node.parents.iter().filter(|n| **n == index || downstream.contains(n));
-            node.role == Role::FlatMapValues || paths.count() > 1
+            node.operator.output == Output::Copies || paths.count() > 1
         };
         Some(Source {
             duplicates_records: downstream.iter().any(|n| duplicates_records(&nodes[*n])),
             subtopology: part.id,
             acts_on_time: part.nodes.iter().any(acts_on_time),
             topics: topics.refs(),
+            kind: *kind,
             stores: downstream.iter().flat_map(|n| nodes[*n].stores.clone()).collect(),
             sinks: downstream.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
             nodes: downstream,
@@ -261,7 +267,7 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
 /// Returns a label for each source. Sources with the same label form a lane. Each source starts in its own lane, and
 /// two lanes of a sub-topology are merged unless that creates a cycle. Sources that share a store are merged first,
 /// because results depend on the order of their records.
-fn lane_labels(sources: &[Source], hazards: &mut Vec<Hazard>) -> Vec<usize> {
+fn lane_labels(sources: &[Source], conflicts: &mut Vec<Conflict>) -> Vec<usize> {
     let index_pairs = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
     let feeds: Vec<_> = index_pairs()
         .filter(|(a, b)| sources[*b].topics.iter().any(|t| sources[*a].sinks.contains(t)))
@@ -287,16 +293,11 @@ fn lane_labels(sources: &[Source], hazards: &mut Vec<Hazard>) -> Vec<usize> {
             labels = merged_labels;
         } else if let Some(store) = sources[a].shared_store(&sources[b])
             && let (Some(first), Some(second)) = (sources[a].topics.first(), sources[b].topics.first())
-            // A foreign-key join discards outdated responses, so do not warn.
-            && !is_foreign_key_topic(second)
+            // A foreign-key join discards outdated responses.
+            && !sources[b].kind.is_round_trip()
         {
-            let text = format!(
-                "records of {} and {} meet in the store {store}, but one input depends on the other and cannot wait for it, so \
-                 results may differ on a backlog; call repartition() on the branch that reaches the store directly",
-                first.name(),
-                second.name()
-            );
-            hazards.push(Hazard::new(store, text).unless_accepted(Risk::Feedback));
+            let (store, topics) = (store.clone(), [first.clone(), second.clone()]);
+            conflicts.push(Conflict { store, topics });
         }
     }
     labels

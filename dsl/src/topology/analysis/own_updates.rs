@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::topology::{
-    Hazard, OrderPlan, TopicRef, TopologyWriter,
+    OrderPlan, TopicRef, TopologyWriter,
     node::{Node, depth_first_upstream, operator_parts, store_owner, topic_readers, with_upstream},
 };
 
@@ -20,8 +20,6 @@ pub enum OwnUpdates {
     Excluded,
 }
 
-const UNSTATED: &str = "joins a table that derives from the same input; state whether a record sees its own updates, with \
-    `Joined::named(..).own_updates(OwnUpdates::Included)` or `OwnUpdates::Excluded`";
 const IMPOSSIBLE: &str = "own_updates cannot be applied: the stream consists of the table's updates, or shares a branch or \
     a topic with another join that needs the opposite order; join a separate branch of the table's input";
 
@@ -87,9 +85,14 @@ impl Paths {
     }
 }
 
+/// Whether the records of a lookup can also cause updates of its table.
+pub(crate) fn has_own_updates(nodes: &[Node], lookup: usize) -> bool {
+    !Paths::of(nodes, lookup).lookups.is_empty()
+}
+
 pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan) {
     let mut stated = Vec::new();
-    for (name, own) in std::mem::take(&mut writer.own_updates) {
+    for (name, own) in writer.own_updates.clone() {
         let Some(&lookup) = writer.by_name.get(&name) else {
             continue;
         };
@@ -102,8 +105,7 @@ pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan) {
                 );
             }
             Some(own) => stated.push((name, paths, own)),
-            None if paths.lookups.is_empty() => {}
-            None => writer.hazards.push(Hazard::new(&name, format!("{name} {UNSTATED}"))),
+            None => {}
         }
     }
     // One join can disturb the order of another. Without a contradiction, each pass settles at least one.

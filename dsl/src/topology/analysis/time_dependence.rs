@@ -5,7 +5,8 @@ use millstream_state::{StoreIndex, StoreKind};
 
 use crate::topology::{
     Subtopology, TopicRef, TopologyData,
-    node::{Node, NodeKind, Role, dependents, descendants, is_internal, reachable, store_owner, timing},
+    node::{Node, NodeKind, dependents, descendants, is_internal, reachable, store_owner, timing},
+    operator::Order,
 };
 
 /// The rules for a sub-topology whose input is interleaved by timestamp instead of round-robin.
@@ -51,8 +52,8 @@ impl TopologyData {
     }
 
     pub(crate) fn depends_on_time(&self, node: &Node) -> bool {
-        let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
-        !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires_rows(node))
+        let observes_order = node.operator.order == Order::Input;
+        !node.stores.is_empty() && !node.stores_replies() && (observes_order || self.expires_rows(node))
     }
 
     fn source_node_of(&self, topic: &TopicRef) -> Option<usize> {

@@ -1,52 +1,34 @@
-//! Computes how event time reaches each operator: from which sources, through how many topics, and with what delay.
+//! Connects the clocks of a task's operators, so that each stays behind the results that are still held upstream.
 //!
 //! Windows, stream joins and `suppress` are *timed* operators: each has a *clock*, which is its own stream time.
-//! An operator *holds* records if it emits them later with their old timestamps, as `suppress` does. The clocks
-//! downstream must lag by the same delay, or those records would be late.
 use std::collections::BTreeSet;
 
-use super::deadlines::{DeadlineStore, deadline_stores};
+use super::{
+    deadlines::{DeadlineStore, deadline_stores},
+    flow::{EventTimeFlow, Flow},
+};
 use crate::engine::{TaskContext, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 use crate::topology::{
-    StoreBuilder, TopicRef, TopologyData, TopologyWriter,
+    StoreBuilder, TopicRef, TopologyData,
     node::{
-        Node, NodeKind, Role, clock_users, descendants, internal_sink, is_window_suppression, operator_parts,
-        reachable_from, timing,
+        Node, clock_users, descendants, internal_sink, is_window_suppression, operator_parts, reachable_from, timing,
     },
 };
-
-/// The timing properties of the records on an edge.
-#[derive(Clone, Default)]
-pub(super) struct Flow {
-    pub(super) lag_ms: i64,
-    /// The number of topics between the application's input and the edge.
-    stage: u32,
-    /// The nearest windowed aggregations upstream. `span_ms` and `has_inclusive_end` describe their windows.
-    pub(super) windows: BTreeSet<usize>,
-    /// The time from a record's timestamp until all its windows have closed.
-    span_ms: i64,
-    pub(super) has_inclusive_end: bool,
-    /// Source nodes of this sub-topology.
-    pub(super) sources: BTreeSet<usize>,
-    /// Nodes of this sub-topology that hold records back.
-    delaying_nodes: BTreeSet<usize>,
-    /// Source nodes, of any sub-topology, whose topics the application writes itself.
-    self_written_sources: BTreeSet<usize>,
-}
 
 /// How event time passes through the nodes of a topology.
 pub(crate) struct TimeFlow {
     /// The flow into each node.
-    pub(super) flows: Vec<Flow>,
+    pub(super) flows: Vec<EventTimeFlow>,
     pub(super) deadline_stores: Vec<DeadlineStore>,
     /// The nodes that produce results when time passes.
-    pub(super) due_work_nodes: BTreeSet<usize>,
+    pub(crate) due_work_nodes: BTreeSet<usize>,
     clock_nodes: BTreeSet<usize>,
 }
 
 impl TimeFlow {
-    pub(super) fn new(nodes: &[Node], stores: &[StoreBuilder]) -> Self {
-        let (flows, deadline_stores) = (Flows::compute(nodes), deadline_stores(nodes, stores));
+    pub(super) fn new(nodes: &[Node], stores: &[StoreBuilder], flows: &[Flow]) -> Self {
+        let flows = Vec::from_iter(flows.iter().map(|flow| flow.time.clone()));
+        let deadline_stores = deadline_stores(nodes, stores);
         let (mut due_work_nodes, mut clock_nodes) = (BTreeSet::new(), BTreeSet::new());
         for (index, node) in nodes.iter().enumerate().filter(|(_, node)| timing(node).is_some()) {
             clock_nodes.insert(index);
@@ -90,85 +72,9 @@ impl TimeFlow {
     }
 }
 
-struct Flows<'a> {
-    nodes: &'a [Node],
-    /// The flow into each node, once it has been computed.
-    known: Vec<Option<Flow>>,
-}
-
 /// Returns the topics that a node reads or writes.
 fn topics(node: &Node) -> Vec<TopicRef> {
     node.source_topics().into_iter().chain(node.sink_topic()).collect()
-}
-
-impl<'a> Flows<'a> {
-    fn compute(nodes: &'a [Node]) -> Vec<Flow> {
-        let mut flows = Self {
-            nodes,
-            known: vec![None; nodes.len()],
-        };
-        (0..nodes.len()).map(|index| flows.flow_into(index)).collect()
-    }
-
-    fn flow_into(&mut self, index: usize) -> Flow {
-        if let Some(known) = &self.known[index] {
-            return known.clone();
-        }
-        let (nodes, mut flow) = (self.nodes, Flow::default());
-        let node = &nodes[index];
-        let is_source = matches!(node.kind, NodeKind::Source { .. });
-        let upstream: Vec<usize> = if is_source {
-            // Store a provisional flow first. If this topic is part of a cycle, the recursion then ends here.
-            self.known[index] = Some(Flow {
-                sources: [index].into(),
-                self_written_sources: [index].into(),
-                ..Flow::default()
-            });
-            let read = node.source_topics();
-            let writes = |n: &usize| nodes[*n].sink_topic().is_some_and(|topic| read.contains(&topic));
-            (0..nodes.len()).filter(writes).collect()
-        } else {
-            let parents = clock_users(nodes, index).flat_map(|part| nodes[part].parents.clone());
-            parents.filter(|parent| *parent < index).collect()
-        };
-        for from in upstream {
-            let from = self.flow_out_of(from);
-            flow.lag_ms = flow.lag_ms.max(from.lag_ms);
-            flow.span_ms = flow.span_ms.max(from.span_ms);
-            flow.stage = flow.stage.max(from.stage + u32::from(is_source));
-            flow.self_written_sources.extend(from.self_written_sources);
-            flow.windows.extend(from.windows);
-            flow.has_inclusive_end |= from.has_inclusive_end;
-            if is_source {
-                flow.self_written_sources.insert(index);
-            } else {
-                flow.sources.extend(from.sources);
-                flow.delaying_nodes.extend(from.delaying_nodes);
-            }
-        }
-        flow.sources.extend(is_source.then_some(index));
-        self.known[index] = Some(flow.clone());
-        flow
-    }
-
-    fn flow_out_of(&mut self, index: usize) -> Flow {
-        let mut flow = self.flow_into(index);
-        if let Role::Processor(Some(hold_ms)) = self.nodes[index].role {
-            flow.lag_ms = flow.lag_ms.saturating_add(hold_ms);
-        }
-        if let Some(timing) = timing(&self.nodes[index]) {
-            let span_ms = timing.span_ms.unwrap_or(flow.span_ms);
-            if timing.is_window {
-                (flow.windows, flow.span_ms, flow.has_inclusive_end) =
-                    ([index].into(), span_ms, timing.has_inclusive_end);
-            }
-            if timing.holds {
-                flow.lag_ms = flow.lag_ms.saturating_add(span_ms);
-                flow.delaying_nodes.insert(index);
-            }
-        }
-        flow
-    }
 }
 
 /// Returns the timed operators of a task in topology order. `hooks` has an entry for each node of the topology.
@@ -187,7 +93,7 @@ pub(crate) fn timed_nodes(
             .filter_map(|topic| task_topics.iter().position(|t| *t == topic))
             .collect()
     };
-    let timed = |(index, flow): (usize, &Flow)| {
+    let timed = |(index, flow): (usize, &EventTimeFlow)| {
         let (operator, own) = (hooks[index].timed.clone()?, timing(&nodes[index])?);
         let earlier_parts = clock_users(nodes, index).filter(|part| *part < index);
         let mut fed_sinks =
@@ -207,7 +113,7 @@ pub(crate) fn timed_nodes(
             node: index,
             name: nodes[index].name.clone(),
             id: format!("{}/{}", own.store, earlier_parts.count()),
-            span_ms: own.span_ms.unwrap_or(flow.span_ms),
+            span_ms: own.span.ms().unwrap_or(flow.span_ms),
             lag_ms: flow.lag_ms,
             stage: flow.stage,
             sources: topic_indices(&mut flow.sources.iter().copied(), sources),
@@ -269,37 +175,4 @@ fn schedule(
         calls.map(|(number, _)| number).collect(),
         in_task.map(|(number, _)| number).max(),
     ))
-}
-
-impl TopologyWriter {
-    /// Rejects `close_when_idle` for timed operators downstream of an unordered topic that the application writes. Such
-    /// a topic can be empty while the tasks that write it lag.
-    pub(crate) fn check_idle_time(&mut self) {
-        if self.event_time.idle_delay().is_none() {
-            return;
-        }
-        let is_ordered = |topic: &TopicRef| {
-            self.event_time.ordered && matches!(topic, TopicRef::Internal(t) if t.name.ends_with("-repartition"))
-        };
-        let timed = self
-            .nodes
-            .iter()
-            .zip(Flows::compute(&self.nodes))
-            .filter(|(node, _)| timing(node).is_some() || self.has_deadlines(node));
-        let rejected: Vec<_> = timed
-            .filter_map(|(node, flow)| {
-                let mut upstream_topics = flow.self_written_sources.iter().flat_map(|n| topics(&self.nodes[*n]));
-                Some((node.name.clone(), upstream_topics.find(|topic| !is_ordered(topic))?))
-            })
-            .collect();
-        for (name, topic) in rejected {
-            let message = format!(
-                "close_when_idle cannot advance its time: it is downstream of the unordered topic {}, which can be empty while \
-                 the tasks that write it lag; use EventTime::ordered(), which orders repartition topics but not output topics or \
-                 those of foreign-key joins, or remove close_when_idle",
-                topic.full_name("<application>")
-            );
-            self.violation(&name, message);
-        }
-    }
 }

@@ -9,7 +9,8 @@ use super::backfill::time_read_from;
 use crate::engine::{TaskGraph, marks::Mark};
 use crate::topology::{
     Subtopology, TopicRef, Topology,
-    node::{Role, topics_read, with_upstream},
+    node::{topics_read, with_upstream},
+    operator::State,
 };
 
 /// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
@@ -26,7 +27,11 @@ pub fn mark_added_features(
     let marks = &graph.context.marks;
     let (committed_marks, members) = (marks.take(Mark::AddedAt), BTreeSet::from_iter(&subtopology.nodes));
     let nodes = &topology.inner.nodes;
-    for (index, node) in nodes.iter().enumerate().filter(|(_, node)| node.role == Role::Rolling) {
+    for (index, node) in nodes
+        .iter()
+        .enumerate()
+        .filter(|(_, node)| node.operator.state == State::Features)
+    {
         let name = Mark::AddedAt.name(&node.name);
         let topics = topics_read(nodes, with_upstream(nodes, index));
         let (own_topics, other_topics): (Vec<_>, Vec<_>) =

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use crate::engine::{TaskGraph, marks::Mark};
 use crate::topology::{
     TopicRef, Topology,
-    node::{Role, is_internal, topics_read, with_upstream},
+    node::{is_internal, topics_read, with_upstream},
+    operator::State,
 };
 
 /// Returns the name of each `rolling` operator with each source topic or pattern upstream of it.
 pub fn feature_sources(topology: &Topology) -> impl Iterator<Item = (&str, TopicRef)> {
     let nodes = &topology.inner.nodes;
-    let operators = (0..nodes.len()).filter(|n| nodes[*n].role == Role::Rolling);
+    let operators = (0..nodes.len()).filter(|n| nodes[*n].operator.state == State::Features);
     operators.flat_map(move |n| {
         let topics = topics_read(nodes, with_upstream(nodes, n)).into_iter();
         topics

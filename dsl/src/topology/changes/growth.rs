@@ -8,7 +8,8 @@ use crate::topology::{
     analysis::routes::source_routes,
     keys::{Content, KeyCodec},
     manifest::Kind,
-    node::{Role, clock_users, depth_first_upstream, descendants, store_owner, store_users, timing, topics_read},
+    node::{clock_users, depth_first_upstream, descendants, store_owner, store_users, timing, topics_read},
+    operator::{State, TopicKind},
 };
 use crate::{
     engine::{murmur2, partition_of_hash},
@@ -197,7 +198,7 @@ pub fn store_move(
         spec: store.spec.clone(),
         growth: router.growth,
         is_shared,
-        has_emit_position: timings.any(|timing| timing.is_window && timing.holds),
+        has_emit_position: timings.any(|timing| timing.span.has_windows() && timing.holds),
         rows: match (&store.mover, store.keys.clone()) {
             (Some(open), _) => open(router, &router_of_node)?,
             _ if is_shared => by_key(|_, _| Ok(Destination::Successors)),
@@ -232,7 +233,7 @@ fn check_movable(
         Some(keys) => matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique()),
         None => {
             store.settings.kind() == Kind::Processor
-                && store_users(nodes, &spec.name).all(|n| nodes[n].role != Role::JoinMany)
+                && store_users(nodes, &spec.name).all(|n| nodes[n].operator.state != State::Parts)
         }
     };
     if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
@@ -247,7 +248,7 @@ fn check_movable(
             "it is restored from its source topic, whose records stay in the old partitions",
             "first run the old application without reuse_table_source_topics, which fills a changelog",
         ))
-    } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
+    } else if spec.logging && upstream.any(|n| nodes[n].topic_kind() == Some(TopicKind::CustomPartitioner)) {
         Err(Obstacle::CUSTOM_PARTITIONER)
     } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
         Err(Obstacle(
@@ -299,7 +300,7 @@ pub fn coupled_clocks(topology: &Topology, subtopology: &Subtopology) -> Vec<Cou
             // In a stream-table join, the table version for a buffered record must stay within history retention.
             let history_ms = stores_of(n).filter_map(history_ms).min();
             let earlier_parts = clock_users(nodes, n).filter(|other| *other < n).count();
-            let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));
+            let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span.ms().unwrap_or(0)).max(0));
             add(&own.store, earlier_parts.to_string(), tolerance_ms);
         }
         for store in topology.inner.analysis.time().deadline_stores_of(n) {

@@ -7,8 +7,8 @@
 //! between the source and the sink, that record is gone when the sink writes the key. The upstream sub-topologies then
 //! keep the input bytes in their stores and topics, as in earlier releases, and their keys are not migrated.
 use crate::topology::{
-    Subtopology, TopicRef, Topology,
-    node::{Node, Role, ancestors, is_internal, owned_stores},
+    Subtopology, TopicKind, TopicRef, Topology,
+    node::{Node, ancestors, is_internal, owned_stores, parents, topic_readers},
 };
 
 /// Returns the inputs of a sub-topology that earlier releases partitioned by input bytes.
@@ -22,8 +22,9 @@ fn key_preserving_sink(topology: &Topology, topic: &TopicRef) -> Option<usize> {
     if topology.event_time().ordered {
         return None;
     }
-    let mut nodes = topology.inner.nodes.iter();
-    nodes.position(|node| node.role == Role::KeyPreservingSink && node.sink_topic().as_ref() == Some(topic))
+    let nodes = &topology.inner.nodes;
+    let source = topic_readers(nodes, topic).find(|n| nodes[*n].topic_kind() == Some(TopicKind::KeyPreserving))?;
+    parents(nodes, source).pop()
 }
 
 /// Whether a store or a repartition topic is upstream of the sink, so that it cannot read the source record.

@@ -12,7 +12,7 @@ use crate::engine::{
     backfill::{DONE, TableRole},
     marks::Mark,
 };
-use crate::topology::{Topology, node::Role};
+use crate::topology::{Topology, operator::State};
 
 /// Entries of offset metadata that must not be used.
 pub struct OutdatedEntries {
@@ -41,7 +41,11 @@ impl OutdatedEntries {
 /// Returns the entries that are outdated because `stores` start empty. If `with_joins` is set, the back-fill marks
 /// of all table joins and rankings are outdated too.
 pub fn outdated_entries(topology: &Topology, stores: &[&str], with_joins: bool) -> OutdatedEntries {
-    let rolling = topology.inner.nodes.iter().filter(|node| node.role == Role::Rolling);
+    let rolling = topology
+        .inner
+        .nodes
+        .iter()
+        .filter(|node| node.operator.state == State::Features);
     let rolling = rolling.filter(|node| node.stores.iter().any(|store| stores.contains(&&**store)));
     let backfill_ids = backfill_target_ids(topology, |role, id| {
         (with_joins && matches!(role, TableRole::Consumer { .. }))

@@ -11,9 +11,10 @@ use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
     analysis::time_flow::TimeFlow,
     node::{
-        Node, Role, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, reachable,
+        Node, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, reachable,
         reachable_from, store_owner, store_users, topics_read,
     },
+    operator::{Output, TopicKind},
 };
 
 pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
@@ -51,8 +52,8 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
     let topics = |indices: &BTreeSet<usize>| topics_read(nodes, indices.iter().copied());
     let in_task = upstream_nodes_via(&|n| nodes[n].parents.clone());
     let (inputs, upstream) = (topics(&in_task), topics(&upstream_nodes_via(&|n| parents(nodes, n))));
-    let through_tables = upstream_nodes_via(&|n| match nodes[n].role {
-        Role::ToStream => Vec::new(),
+    let through_tables = upstream_nodes_via(&|n| match nodes[n].operator.output {
+        Output::Stream => Vec::new(),
         _ => parents(nodes, n),
     });
     let is_parent = |other: &&StoreBuilder| {
@@ -61,7 +62,7 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
     };
     let converted = through_tables
         .difference(&in_task)
-        .filter(|n| nodes[**n].role == Role::ToTable);
+        .filter(|n| nodes[**n].operator.output == Output::Table);
     let converted = topics(&converted.flat_map(|n| ancestors(nodes, *n)).collect());
     let changelog = store.define().changelog.map(|topic| {
         let policy = topic.config.iter().find(|(name, _)| name == "cleanup.policy");
@@ -76,7 +77,10 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
         on_disk: store.spec.is_on_disk(),
         partitioner: if !inputs.iter().all(is_internal) {
             Partitioner::Producers
-        } else if in_task.iter().any(|n| nodes[*n].role == Role::CustomPartitioner) {
+        } else if in_task
+            .iter()
+            .any(|n| nodes[*n].topic_kind() == Some(TopicKind::CustomPartitioner))
+        {
             Partitioner::Custom
         } else {
             Partitioner::Default

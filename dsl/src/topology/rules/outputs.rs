@@ -1,56 +1,37 @@
 //! Checks that the records of a key reach an output topic in a defined order.
 use std::collections::BTreeSet;
 
+use super::Plan;
 use crate::{
     engine::exact::RefusedTopic,
     topology::{
-        Hazard, OrderPlan, Risk, TopicRef, TopologyWriter,
-        node::{Node, ancestors, is_foreign_key_topic, is_internal, topics_read},
+        Hazard, Risk, TopicKind, TopicRef,
+        node::{is_internal, same_topic, topics_read},
     },
 };
 
-/// Whether a node is the sink of `to` or `to_dynamic`.
-pub(super) fn is_output(writer: &TopologyWriter, node: &Node) -> bool {
-    let has_replies = |topic: &TopicRef| {
-        writer
-            .requests
-            .iter()
-            .any(|source| source.reply_topics.contains(topic.name()))
-    };
-    node.is_sink()
-        && node
-            .sink_topic()
-            .is_none_or(|topic| !is_internal(&topic) && !has_replies(&topic))
-}
-
-/// Returns the sinks with the topic of `sink`, including itself. Any two dynamic sinks may choose the same topic.
-pub(super) fn same_topic(nodes: &[Node], sink: usize) -> impl Iterator<Item = usize> {
-    let topic = nodes[sink].sink_topic();
-    (0..nodes.len()).filter(move |n| nodes[*n].is_sink() && nodes[*n].sink_topic() == topic)
-}
-
 /// Returns the lane of each input, or its node if it needs no lane. A foreign-key join defines only its final table.
-fn inputs(nodes: &[Node], order: &OrderPlan, sink: usize) -> BTreeSet<Result<usize, usize>> {
-    let sources = ancestors(nodes, sink)
-        .into_iter()
-        .filter_map(|n| Some((n, nodes[n].source_topics().pop()?)));
-    let sources = sources.filter(|(_, topic)| !is_foreign_key_topic(topic));
-    sources.map(|(n, topic)| order.lane_of(&topic).ok_or(n)).collect()
+fn inputs(plan: &Plan<'_>, sink: usize) -> BTreeSet<Result<usize, usize>> {
+    let sources = plan.flows[sink].inputs.iter().copied();
+    let sources = sources.filter(|n| !plan.nodes[*n].topic_kind().is_some_and(TopicKind::is_round_trip));
+    sources
+        .filter_map(|n| Some(plan.order.lane_of(&plan.nodes[n].source_topics().pop()?).ok_or(n)))
+        .collect()
 }
 
 /// Checks whether records reach the topic of a sink from inputs that do not wait for each other.
-pub(super) fn unordered(writer: &TopologyWriter, order: &OrderPlan, sink: usize) -> Option<Hazard> {
-    let nodes = &writer.nodes;
-    if !is_output(writer, &nodes[sink]) {
+pub(super) fn unordered(plan: &Plan<'_>, sink: usize) -> Option<Hazard> {
+    let nodes = plan.nodes;
+    if !plan.writer.is_output(&nodes[sink]) {
         return None;
     }
-    let (topic, own) = (nodes[sink].sink_topic(), inputs(nodes, order, sink));
+    let (topic, own) = (nodes[sink].sink_topic(), inputs(plan, sink));
     let (risk, cause) = if own.len() > 1 {
         (
             Risk::Feedback,
             "an input meets records derived from itself; call repartition() on the direct branch",
         )
-    } else if own == inputs(nodes, order, same_topic(nodes, sink).next()?) {
+    } else if own == inputs(plan, same_topic(nodes, sink).next()?) {
         return None;
     } else if topic.is_some() {
         (
@@ -69,8 +50,8 @@ pub(super) fn unordered(writer: &TopologyWriter, order: &OrderPlan, sink: usize)
 }
 
 /// Returns the topics that a dynamic sink must not choose, because `build()` would refuse them in `to`.
-pub(super) fn refused_topics(writer: &TopologyWriter, order: &OrderPlan) -> Vec<RefusedTopic> {
-    let (nodes, mut refused) = (&writer.nodes, Vec::new());
+pub(crate) fn refused_topics(plan: &Plan<'_>) -> Vec<RefusedTopic> {
+    let (writer, nodes, mut refused) = (plan.writer, plan.nodes, Vec::new());
     for sink in (0..nodes.len()).filter(|n| nodes[*n].is_dynamic_sink()) {
         let mut refuse = |topic: TopicRef, risk: Risk, cause: &str| {
             if !is_internal(&topic) && !writer.accepted.contains(&risk) {
@@ -90,7 +71,7 @@ pub(super) fn refused_topics(writer: &TopologyWriter, order: &OrderPlan) -> Vec<
                 "the topology reads, but only repartition topics are ordered; use repartition() instead",
             );
         }
-        let races = |n: &usize| is_output(writer, &nodes[*n]) && inputs(nodes, order, *n) != inputs(nodes, order, sink);
+        let races = |n: &usize| writer.is_output(&nodes[*n]) && inputs(plan, *n) != inputs(plan, sink);
         for topic in (0..nodes.len()).filter(races).filter_map(|n| nodes[n].sink_topic()) {
             refuse(
                 topic,
@@ -100,4 +81,13 @@ pub(super) fn refused_topics(writer: &TopologyWriter, order: &OrderPlan) -> Vec<
         }
     }
     refused
+}
+
+/// Checks whether state or the order of output depends on a custom partitioner.
+pub(super) fn custom_partitioner(plan: &Plan<'_>, source: usize) -> Option<Hazard> {
+    let (nodes, mut reached) = (plan.nodes, plan.reached_by(|flow| flow.inputs.contains(&source)));
+    let needs_whole_keys = |n: usize| nodes[n].has_state() || plan.writer.is_output(&nodes[n]);
+    let text = "its partitioner may split the records of a key, or separate them from the rows that they join; remove `.partitioner(..)`";
+    (nodes[source].topic_kind() == Some(TopicKind::CustomPartitioner) && reached.any(needs_whole_keys))
+        .then(|| Hazard::if_exact(&nodes[source].name, text).unless_accepted(Risk::CustomPartitioner))
 }

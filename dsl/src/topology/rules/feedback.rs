@@ -1,0 +1,41 @@
+//! Finds the inputs that depend on the topology's own results.
+use super::{Plan, stores::global_reader};
+use crate::topology::{
+    Hazard, Risk, StoreBuilder, TopicRef,
+    analysis::ordering::Conflict,
+    node::{Node, is_internal},
+};
+
+pub(super) fn unordered_store(Conflict { store, topics }: &Conflict) -> Hazard {
+    let text = format!(
+        "records of {} and {} meet in the store {store}, but one input depends on the other and cannot wait for it, so \
+         results may differ on a backlog; call repartition() on the branch that reaches the store directly",
+        topics[0].name(),
+        topics[1].name()
+    );
+    Hazard::new(store, text).unless_accepted(Risk::Feedback)
+}
+
+/// Checks whether the topology itself writes a topic of `source`.
+pub(super) fn own_output(plan: &Plan<'_>, source: &Node, topic: &TopicRef) -> Option<Hazard> {
+    let (writer, nodes, name) = (plan.writer, plan.nodes, topic.name());
+    let is_written = nodes.iter().any(|node| node.sink_topic().as_ref() == Some(topic));
+    if !writer.event_time.ordered || is_internal(topic) || !is_written {
+        return None;
+    }
+    let is_filled = |store: &&StoreBuilder| store.source_changelog.as_ref() == Some(name);
+    let text = if let Some(store) = writer.global_stores.iter().find(is_filled) {
+        format!(
+            "the topology fills its own global table from the topic {name}, and {} does not wait for those rows, so results \
+             differ on a backlog; use `stream.select_key(..).join(&table, ..)` instead",
+            global_reader(nodes, store)?.name
+        )
+    } else if writer.event_time.exact || plan.order.sources.contains(topic) {
+        format!(
+            "the topology writes and reads the topic {name}, but only repartition topics are ordered; use repartition() instead"
+        )
+    } else {
+        return None;
+    };
+    Some(Hazard::new(&source.name, text).unless_accepted(Risk::Feedback))
+}
