@@ -1,5 +1,5 @@
-//! A build without RocksDB keeps state in memory, restores it from the changelogs, and logs that once.
-#![cfg(not(feature = "rocksdb"))]
+//! A build without RocksDB keeps state in memory, restores it from the changelogs, and logs that once. Other
+//! builds must not log it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use support::{Lines, app, assert_exactly_once, close, cluster, log, start_app, wait_for_counts, word_count};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
+async fn restart_restores_counts_and_logs_if_state_is_in_memory() {
     log::start_capture();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
@@ -20,6 +20,10 @@ async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
         assert_exactly_once(&wait_for_counts(&cluster, &words).await, &words);
         close(app).await;
         let said = log::captured().matches("state is kept in memory").count();
-        assert_eq!(said as i64, run, "once a start");
+        assert_eq!(
+            said as i64,
+            if cfg!(feature = "rocksdb") { 0 } else { run },
+            "once a start"
+        );
     }
 }

@@ -8,7 +8,7 @@ use crate::{conda, toolchain};
 
 pub(crate) const PACKAGE: &str = "millstream-connectors";
 const RABBITMQ: &str = "4.2.5";
-const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
+pub(crate) const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
 
 /// Installs the tools and the packaged servers. Maven fetches the other servers.
 fn ensure_prerequisites() -> Result {

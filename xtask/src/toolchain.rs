@@ -33,12 +33,21 @@ fn is_newer(version: &str, other: &str) -> bool {
 
 /// Compiles the workspace's crates with Clippy, so that lints need no second build.
 pub(crate) fn use_clippy(cargo: &mut Command) -> &mut Command {
+    use_wrapper(cargo, "xtask/compile-for-tests")
+}
+
+/// Like [`use_clippy`], but only for the crates with code that the test build does not lint.
+pub(crate) fn lint_only_adapters(cargo: &mut Command) -> &mut Command {
+    use_wrapper(cargo, "xtask/compile-for-checks")
+}
+
+fn use_wrapper<'a>(cargo: &'a mut Command, script: &str) -> &'a mut Command {
     if !denies_warnings() {
         // Some lints are errors by default.
         cargo.args(["--config", "build.rustflags=['--cap-lints=warn']"]);
     }
     let compiler = match cfg!(unix) {
-        true => paths::root().join("xtask/compile-for-tests"),
+        true => paths::root().join(script),
         false => "clippy-driver".into(),
     };
     cargo.env("RUSTC_WORKSPACE_WRAPPER", compiler)

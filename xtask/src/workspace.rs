@@ -1,4 +1,4 @@
-//! The packages of the workspace, and its two debug builds: one for tests, and one that checks all features.
+//! The packages of the workspace, and the cargo features of its debug builds.
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::run::{self, FAULT_FEATURES, PARQUET_FEATURES, RUST_FEATURES, Result};
-use crate::{rocksdb, toolchain};
+use crate::{connectors, lean, rocksdb, toolchain};
 
 /// The package that makes every selection of packages share one build.
 pub(crate) const UNIFY: &str = "millstream-unify";
@@ -18,11 +18,15 @@ const TEST_FEATURES: [&str; 4] = [
     "millstream-connectors/redis",
 ];
 
+/// The features that the step `Check` adds to the pure Rust build, because the tests run without them.
+const CHECKED_FEATURES: &str = "millstream/mimalloc,millstream-test-broker/containers,millstream-pipelines/_adapters,\
+    millstream-connectors/_rabbitmq-tests";
+
 /// The only feature that cannot be checked without a further system package. Its bindings are generated from headers.
 pub(crate) const KERBEROS: &str = "kerberos";
 
 /// C libraries whose crates include their bindings, by the crates' `links` keys.
-const C_LIBRARIES: [&str; 7] = ["bzip2", "lz4", "openssl", "rdkafka", "sasl2", "z", "zstd"];
+const C_LIBRARIES: [&str; 8] = ["bzip2", "lz4", "mimalloc", "openssl", "rdkafka", "sasl2", "z", "zstd"];
 
 pub(crate) struct Package {
     pub(crate) name: String,
@@ -86,6 +90,13 @@ fn selection(packages: &[&str]) -> Vec<String> {
     arguments
 }
 
+/// Selects the packages and features of the step `Check`.
+pub(crate) fn select_checked(cargo: &mut Command) -> &mut Command {
+    lean::select_all(cargo.args(["--locked", "--no-default-features", "--features", CHECKED_FEATURES]));
+    cargo.args(connectors::ADAPTERS.map(|adapter| format!("--features={}/{adapter}", connectors::PACKAGE)));
+    cargo.args(["--package", connectors::PACKAGE, "--package=millstream-pipelines"])
+}
+
 /// Like [`test_build`], with every feature except [`KERBEROS`], for a subcommand that links nothing.
 pub(crate) fn with_all_features(subcommand: &str, packages: &[&str]) -> Result<Command> {
     let mut cargo = test_build(subcommand, packages);
@@ -126,4 +137,42 @@ pub(crate) fn check_unification() -> Result<Vec<String>> {
     let finding =
         |line| format!("xtask/unify/Cargo.toml: has {line}; add the dependency that enables its other features");
     Ok(crates(&[UNIFY])?.difference(&crates(&[])?).map(finding).collect())
+}
+
+/// Returns a finding for each feature that has code of its own, but that neither the tests nor the step `Check` enable.
+pub(crate) fn check_feature_coverage(files: &[(&str, &str)]) -> Result<Vec<String>> {
+    let tree = || {
+        let mut tree = run::cargo();
+        tree.args(["tree", "--prefix=none", "--color=never", "--format={p} ,{f},"]);
+        tree
+    };
+    let enabled = run::output(tree().args(selection(&[])))? + &run::output(select_checked(&mut tree()))?;
+    let mut findings = Vec::new();
+    for Package {
+        name, dir, features, ..
+    } in packages()?
+    {
+        let lines = || enabled.lines().filter(|line| line.starts_with(&format!("{name} ")));
+        for feature in features.iter().filter(|feature| *feature != KERBEROS) {
+            let is_enabled = lines().any(|line| line.contains(&format!(",{feature},")));
+            let is_own = |path: &str| {
+                ["src", "tests"]
+                    .iter()
+                    .any(|part| Path::new(path).starts_with(dir.join(part)))
+            };
+            let condition = format!("feature = \"{feature}\"");
+            // Both branches of `cfg!` are compiled in every build.
+            let has_code = |text: &str| {
+                text.lines()
+                    .any(|line| line.contains(&condition) && !line.contains("cfg!"))
+            };
+            let user = files
+                .iter()
+                .find(|(path, text)| !is_enabled && is_own(path) && has_code(text));
+            findings.extend(user.map(|(path, _)| {
+                format!("{path}: `cargo xtask test` never enables `{feature}`; add it in xtask/src/workspace.rs")
+            }));
+        }
+    }
+    Ok(findings)
 }

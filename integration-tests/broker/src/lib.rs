@@ -4,7 +4,10 @@
 //! its servers need a Unix shell.
 mod config;
 mod connect;
+mod containers;
 mod detached;
+#[cfg(feature = "containers")]
+mod docker;
 mod error;
 mod jars;
 mod jvm;
@@ -25,6 +28,7 @@ mod zookeeper;
 
 pub use config::{Listener, ServerConfig};
 pub use connect::ConnectWorker;
+pub use containers::{Containers, start_containers};
 pub use detached::{DetachedCluster, start_detached, stop_detached};
 pub use error::{Context, HarnessError, Result};
 pub use jars::{cache_dir, kafka_libs, kafka_libs_of, kafka_streams_libs, spring_kafka_libs};

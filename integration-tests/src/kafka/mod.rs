@@ -11,8 +11,6 @@
 //! [`Observer`] creates topics, produces and consumes through the `rdkafka` crate. Tests use it so that the work of
 //! Millstream's own clients is always verified by an independent client.
 mod access;
-#[cfg(feature = "containers")]
-mod container;
 mod observer;
 mod read;
 mod security;

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use millstream_test_broker::{HarnessError, JvmCluster, Result, ServerConfig, Signal};
+use millstream_test_broker::{Containers, HarnessError, JvmCluster, Result, ServerConfig, Signal, start_containers};
 
 use super::{Access, Security, observer::Observer};
 
@@ -23,8 +23,7 @@ pub struct KafkaServer {
 enum Kind {
     /// An external cluster, which the harness never stops.
     External,
-    #[cfg(feature = "containers")]
-    Containers(super::container::ContainerCluster),
+    Containers(Box<dyn Containers>),
     Jvm(JvmCluster),
 }
 
@@ -63,8 +62,7 @@ impl KafkaServer {
         let kind = Self::own_cluster(secured.as_ref().unwrap_or(config))?;
         let bootstrap = match &kind {
             Kind::Jvm(cluster) => cluster.bootstrap(),
-            #[cfg(feature = "containers")]
-            Kind::Containers(cluster) => cluster.bootstrap(),
+            Kind::Containers(cluster) => cluster.addresses().join(","),
             Kind::External => String::new(),
         };
         let access = match &security {
@@ -87,9 +85,11 @@ impl KafkaServer {
 
     fn own_cluster(config: &ServerConfig) -> Result<Kind> {
         // Use JVM brokers for extra listeners, which need local files, and for old versions, which have no image.
-        #[cfg(feature = "containers")]
-        if config.listeners.is_empty() && !config.version.has_zookeeper() {
-            return super::container::ContainerCluster::start(config).map(Kind::Containers);
+        if config.listeners.is_empty()
+            && !config.version.has_zookeeper()
+            && let Some(cluster) = start_containers(config)?
+        {
+            return Ok(Kind::Containers(cluster));
         }
         JvmCluster::start(config).map(Kind::Jvm)
     }
@@ -113,8 +113,7 @@ impl KafkaServer {
     pub fn brokers(&self) -> usize {
         match &self.kind {
             Kind::External => 0,
-            #[cfg(feature = "containers")]
-            Kind::Containers(cluster) => cluster.len(),
+            Kind::Containers(cluster) => cluster.addresses().len(),
             Kind::Jvm(cluster) => cluster.brokers(),
         }
     }
@@ -139,8 +138,10 @@ impl KafkaServer {
     pub fn start_broker(&mut self, index: usize) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.start_broker(index),
-            #[cfg(feature = "containers")]
-            Kind::Containers(cluster) => cluster.start_broker(index),
+            Kind::Containers(cluster) => {
+                cluster.start_broker(index)?;
+                Observer::new(&cluster.addresses()[index])?.wait_for_brokers(1, READY_LIMIT)
+            }
             Kind::External => Err(external_cluster_error()),
         }
     }
@@ -149,8 +150,7 @@ impl KafkaServer {
     pub fn start_all_brokers(&mut self) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.start_all(),
-            #[cfg(feature = "containers")]
-            Kind::Containers(cluster) => (0..cluster.len()).try_for_each(|index| cluster.start_broker(index)),
+            Kind::Containers(cluster) => (0..cluster.addresses().len()).try_for_each(|index| self.start_broker(index)),
             Kind::External => Err(external_cluster_error()),
         }
     }
@@ -159,7 +159,6 @@ impl KafkaServer {
     pub fn stop_broker(&mut self, index: usize) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.stop_broker(index),
-            #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.stop_broker(index),
             Kind::External => Err(external_cluster_error()),
         }
@@ -169,7 +168,6 @@ impl KafkaServer {
     pub fn kill_broker(&mut self, index: usize) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.kill_broker(index),
-            #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.kill_broker(index),
             Kind::External => Err(external_cluster_error()),
         }
@@ -188,7 +186,6 @@ impl KafkaServer {
     fn freeze(&mut self, index: usize, signal: Signal) -> Result<()> {
         match &mut self.kind {
             Kind::Jvm(cluster) => cluster.signal_broker(index, signal),
-            #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.freeze(index, signal == Signal::Pause),
             Kind::External => Err(external_cluster_error()),
         }

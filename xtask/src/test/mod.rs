@@ -1,5 +1,6 @@
 //! `cargo xtask test`: runs the checks in steps. A *tier* is a set of steps: `--quick`, default or
 //! `--all`.
+mod feature_sets;
 mod platforms;
 mod selection;
 
@@ -36,7 +37,7 @@ pub(crate) struct Options {
     selection: selection::Selection,
 }
 
-/// The steps in the order in which they run. The default tier ends with `RustLints`.
+/// The steps in the order in which they run. The default tier ends with `Check`.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, ValueEnum)]
 enum Step {
     /// `cargo fmt --check`.
@@ -53,7 +54,7 @@ enum Step {
     DocTests,
     /// Unit tests, simulation, RocksDB, Parquet and the Redis adapter.
     Tests,
-    /// Clippy on the benchmarks, and with every cargo feature except `kerberos`.
+    /// Type checks of what the tests do not compile: benchmarks, adapters, containers, and builds with fewer features.
     Check,
     /// Clippy without RocksDB and librdkafka, and on the default demo without features.
     RustLints,
@@ -94,10 +95,16 @@ const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults clien
     harness kerberos large_state log_identity page producer providers schema_registry secured";
 
 /// Git pathspecs of the test files that the workspace build must include. The excluded files run in other steps.
-const WORKSPACE_TESTS: [&str; 8] = [
+const WORKSPACE_TESTS: [&str; 14] = [
     ":(glob)**/tests/**/*.rs",
     // These have targets with `test = false`.
+    "bench/src",
+    "cli/src",
+    "client/record",
+    "files",
+    "xtask/options",
     "examples",
+    "integration-tests/broker/src/main.rs",
     "integration-tests/src/bin",
     ":!dsl/tests/messages.rs",
     ":!examples/pipelines",
@@ -105,9 +112,6 @@ const WORKSPACE_TESTS: [&str; 8] = [
     ":!connectors/tests/queues",
     ":!connectors/tests/rabbitmq",
 ];
-
-/// The packages with tests or benchmarks that the test build does not compile.
-const PARTLY_BUILT: [&str; 3] = ["millstream-bench", connectors::PACKAGE, "millstream-pipelines"];
 
 /// Arguments of `simulate`. The default tier runs the first seeds of each range.
 const SIMULATIONS: [&str; 6] = [
@@ -160,7 +164,7 @@ impl Options {
         let mut steps = Step::value_variants().to_vec();
         steps.retain(|step| !self.quick || QUICK.contains(step));
         steps.retain(|step| match self.only.is_empty() {
-            true => self.quick || self.all || *step <= Step::RustLints,
+            true => self.quick || self.all || *step <= Step::Check,
             false => self.only.contains(step) || (*step == Step::Brokers && self.only.contains(&Step::Tests)),
         });
         steps
@@ -204,7 +208,7 @@ impl Options {
                 });
                 docs.and(tests)
             }),
-            Step::Check => check_all_features(|cargo| cargo),
+            Step::Check => feature_sets::check(self.workspace("build"), |cargo| cargo),
             Step::Secured => {
                 let mut tests = build()?.broker_tests()?;
                 tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
@@ -310,19 +314,9 @@ fn doc_tests(mut cargo_test: Command) -> Command {
     cargo_test
 }
 
-/// Lints every library and program with all features, and the tests and benchmarks that the test build omits.
-fn check_all_features(configure: fn(Command) -> Command) -> Result {
-    // `--examples` enables the features of development dependencies, so that both commands share their output.
-    for (packages, targets) in [(&[][..], "--lib --bins --examples"), (&PARTLY_BUILT, "--all-targets")] {
-        let mut check = configure(workspace::with_all_features("check", packages)?);
-        Build::of(check.args(targets.split(' ')))?.deny_warnings()?;
-    }
-    Ok(())
-}
-
 fn pure_rust_build(subcommand: &str) -> Command {
     let mut build = lean::cargo_on_all(subcommand);
-    toolchain::use_clippy(&mut build).args(["--all-targets", "--test=state_in_memory"]);
+    toolchain::use_clippy(&mut build).arg("--all-targets");
     build
 }
 

@@ -4,7 +4,8 @@ use std::process::Command;
 
 use clap::Args;
 
-use super::{EXTENDED, PARTLY_BUILT, Step};
+use super::feature_sets::{self, PARTLY_BUILT};
+use super::{EXTENDED, Step};
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, Result};
@@ -94,11 +95,10 @@ impl Selection {
         let mut steps = vec![Step::Format, Step::Tidy];
         steps.extend((!packages.is_empty()).then_some(Step::Tests));
         steps.extend(packages.contains(&CONFORMANCE).then_some(Step::Conformance));
-        // The broker tests have the feature `containers`.
         steps.extend(
             packages
                 .iter()
-                .any(|name| PARTLY_BUILT.contains(name) || *name == BROKER_TESTS)
+                .any(|name| PARTLY_BUILT.contains(name))
                 .then_some(Step::Check),
         );
         steps
@@ -110,7 +110,7 @@ impl Selection {
             Step::Format => super::format(),
             Step::Tidy => tidy::run(),
             Step::Conformance => super::conformance(&build()?),
-            Step::Check => super::check_all_features(incremental),
+            Step::Check => feature_sets::check(workspace::test_build("build", &[]), incremental),
             _ => self.lint_and_test(build()?, packages, has_library),
         }
     }

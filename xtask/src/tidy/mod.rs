@@ -34,6 +34,8 @@ pub(crate) fn run() -> Result {
     findings.extend(operators::check(&files));
     findings.extend(lean::check()?);
     findings.extend(workspace::check_unification()?);
+    let texts = Vec::from_iter(files.iter().map(|file| (file.path.as_str(), file.text.as_str())));
+    findings.extend(workspace::check_feature_coverage(&texts)?);
     for finding in &findings {
         println!("{finding}");
     }

@@ -2,18 +2,15 @@
 //!
 //! Each broker's host port maps to the same container port, so that its address stays valid across restarts.
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use millstream_test_broker::{Context, HarnessError, Result, ServerConfig, common_properties, free_ports};
 use testcontainers::core::IntoContainerPort;
 use testcontainers::runners::SyncRunner;
 use testcontainers::{Container, ContainerRequest, GenericImage, ImageExt};
 
-use super::observer::Observer;
+use crate::{Containers, Context, HarnessError, Result, ServerConfig, common_properties, free_ports};
 
 const INTERNAL_PORT: u16 = 19_092;
 const CONTROLLER_PORT: u16 = 9_093;
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Containers of one cluster; removed on drop.
 pub(crate) struct ContainerCluster {
@@ -46,45 +43,37 @@ impl ContainerCluster {
         Ok(Self { brokers, ports })
     }
 
-    pub(crate) fn bootstrap(&self) -> String {
-        self.ports
-            .iter()
-            .map(|p| format!("127.0.0.1:{p}"))
-            .collect::<Vec<_>>()
-            .join(",")
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.brokers.len()
-    }
-
     fn broker(&self, index: usize) -> Result<&Container<GenericImage>> {
         let size = self.brokers.len();
         self.brokers
             .get(index)
             .ok_or_else(|| HarnessError::Unsupported(format!("no broker {index} of {size}")))
     }
+}
 
-    pub(crate) fn start_broker(&mut self, index: usize) -> Result<()> {
-        self.broker(index)?
-            .start()
-            .context(|| "starting a container".to_owned())?;
-        let port = self.ports.get(index).copied().unwrap_or_default();
-        Observer::new(&format!("127.0.0.1:{port}"))?.wait_for_brokers(1, READY_TIMEOUT)
+impl Containers for ContainerCluster {
+    fn addresses(&self) -> Vec<String> {
+        self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()
     }
 
-    pub(crate) fn stop_broker(&mut self, index: usize) -> Result<()> {
+    fn start_broker(&mut self, index: usize) -> Result<()> {
+        self.broker(index)?
+            .start()
+            .context(|| "starting a container".to_owned())
+    }
+
+    fn stop_broker(&mut self, index: usize) -> Result<()> {
         self.broker(index)?.stop().context(|| "stopping a container".to_owned())
     }
 
-    /// Kills a broker. A stop timeout of zero makes the container runtime send SIGKILL.
-    pub(crate) fn kill_broker(&mut self, index: usize) -> Result<()> {
+    /// A stop timeout of zero makes the container runtime send SIGKILL.
+    fn kill_broker(&mut self, index: usize) -> Result<()> {
         self.broker(index)?
             .stop_with_timeout(Some(0))
             .context(|| "killing a container".to_owned())
     }
 
-    pub(crate) fn freeze(&mut self, index: usize, pause: bool) -> Result<()> {
+    fn freeze(&mut self, index: usize, pause: bool) -> Result<()> {
         let verb = if pause { "pause" } else { "unpause" };
         let status = Command::new("docker")
             .args([verb, self.broker(index)?.id()])
