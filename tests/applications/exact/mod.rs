@@ -2,6 +2,7 @@
 
 mod broker_time;
 mod custom_windows;
+mod empty_rows;
 mod exceptions;
 mod failover;
 mod implied;

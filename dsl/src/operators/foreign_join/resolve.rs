@@ -94,22 +94,19 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, SubscriptionResponse>,
+        foreign: Option<&[u8]>,
     ) -> Result<Option<Option<VR>>, Box<ProcessError>> {
         let response_key = record.headers.last(FOREIGN_KEY_HEADER);
         if response_key.is_some() {
             record.headers.remove(FOREIGN_KEY_HEADER);
         }
         let (row, hash) = self.read_row(cx, record)?.unzip();
-        let SubscriptionResponse {
-            hash: subscribed_hash,
-            foreign,
-            ..
-        } = record.value;
+        let subscribed_hash = record.value.hash;
         let is_valid = match (&row, response_key) {
-            _ if *subscribed_hash == hash => true,
+            _ if subscribed_hash == hash => true,
             // The row has subscribed again and will get another response, so this one can be dropped. The exception is
             // an inner join without a foreign row, where the new subscription may get no response.
-            (_, Some(_)) if (self.is_left_join || !foreign.is_empty()) && self.is_superseded(record) => false,
+            (_, Some(_)) if (self.is_left_join || foreign.is_some()) && self.is_superseded(record) => false,
             (Some(row), Some(response_key)) if subscribed_hash.is_some() => {
                 self.refers_to(cx, record.key, row, response_key.value.as_deref())?
             }
@@ -118,12 +115,8 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         if !is_valid {
             return Ok(None);
         }
-        let foreign = if foreign.is_empty() {
-            None
-        } else {
-            let value = self.foreign.deserialize(foreign);
-            Some(value.map_err(|e| faults::read(&self.node, e))?)
-        };
+        let foreign = foreign.map(|bytes| self.foreign.deserialize(bytes)).transpose();
+        let foreign = foreign.map_err(|e| faults::read(&self.node, e))?;
         // A row whose extractor has failed counts as absent, also in a left join.
         let is_skipped =
             |row: &V| cx.may_skip() && cx.try_call(&self.node, || (self.extractor)(record.key, row)).is_err();
@@ -145,8 +138,9 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, 
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, SubscriptionResponse>) -> ProcessResult {
         let rechecked = take_rechecked_key(record.headers);
-        let resolved = match self.resolve(cx, &record) {
-            Ok(None) if !self.is_left_join && record.value.foreign.is_empty() => {
+        let foreign = record.value.take_row(record.headers);
+        let resolved = match self.resolve(cx, &record, foreign) {
+            Ok(None) if !self.is_left_join && foreign.is_none() => {
                 let confirmed = self.confirm_no_result(cx, &record, rechecked.as_deref());
                 confirmed.map(|has_no_result| has_no_result.then_some(None))
             }

@@ -5,7 +5,7 @@ use millstream_state::{Headers, KeyValueStore};
 
 use crate::{
     engine::{Change, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TableReceiver, TaskContext},
-    serde::{Serde, SharedSerde, write, write_key},
+    serde::{Serde, SerdeError, SharedSerde, write, write_key},
     table::{faults, getter::ValueGetter},
     topology::keys::KeyCodec,
 };
@@ -149,9 +149,10 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         let is_recheck_request =
             subscription.instruction == Instruction::SubscribeAndRespond && is_recheck(record.headers);
         let sends_row = !is_recheck_request && subscription.instruction != Instruction::UnsubscribeAndRespond;
+        response.is_empty_row = false;
         let found = match record.key {
             None => None,
-            Some(key) if sends_row => self.read_foreign_row(cx, key, record.key_bytes, &mut response.foreign)?,
+            Some(key) if sends_row => self.read_foreign_row(cx, key, record.key_bytes, response)?,
             Some(key) => self.foreign.get(cx, key, record.key_bytes)?.map(|(_, time)| time),
         };
         if found.is_none() && subscription.instruction == Instruction::SubscribeAndRespondIfFound {
@@ -170,25 +171,36 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         Ok(Some(found.map_or(record.timestamp, |time| record.timestamp.max(time))))
     }
 
-    /// Writes the foreign row into `out` and returns its timestamp. Stored JSON is copied, not deserialized.
+    /// Writes the foreign row into the response, and returns its timestamp. Stored JSON is copied, not deserialized.
     fn read_foreign_row(
         &self,
         cx: &TaskContext,
         key: &KO,
         key_bytes: Option<&[u8]>,
-        out: &mut Vec<u8>,
+        response: &mut SubscriptionResponse,
     ) -> Result<Option<i64>, Box<ProcessError>> {
         if self.value.is_json()
-            && let Some(found) = self.foreign.get_json(key, key_bytes, out)
+            && let Some(found) = self.foreign.get_json(key, key_bytes, &mut response.foreign)
         {
             return found;
         }
         let Some((value, timestamp)) = self.foreign.get(cx, key, key_bytes)? else {
             return Ok(None);
         };
-        write(&*self.value, &value, out).map_err(|e| faults::write("value", &self.node, e))?;
+        set_row(cx, &self.value, &value, response).map_err(|e| faults::write("value", &self.node, e))?;
         Ok(Some(timestamp))
     }
+}
+
+fn set_row<VO: 'static>(
+    cx: &TaskContext,
+    serde: &SharedSerde<VO>,
+    row: &VO,
+    response: &mut SubscriptionResponse,
+) -> Result<(), SerdeError> {
+    cx.encoded.write(&**serde, row, &mut response.foreign)?;
+    response.is_empty_row = response.foreign.is_empty() && cx.exact_rules.is_exact && !serde.is_null(row);
+    Ok(())
 }
 
 fn with_foreign_key(headers: &Headers, key: Option<&[u8]>) -> Headers {
@@ -251,8 +263,9 @@ impl<KO: 'static, VO: 'static> RespondToForeignUpdate<KO, VO> {
         write_key(&*self.key, change.key, &mut scratch.key).map_err(write_error)?;
         put_prefix(&scratch.key, &mut scratch.prefix).map_err(write_error)?;
         scratch.response.foreign.clear();
+        scratch.response.is_empty_row = false;
         if let Some(value) = change.new {
-            let written = cx.encoded.write(&*self.value, value, &mut scratch.response.foreign);
+            let written = set_row(cx, &self.value, value, &mut scratch.response);
             written.map_err(|e| faults::write("value", &self.node, e))?;
         }
         Ok(())

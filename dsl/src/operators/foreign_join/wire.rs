@@ -8,12 +8,16 @@
 //! The primary key and the foreign value stay serialized, because the side that relays them never reads them.
 use std::sync::Arc;
 
-use crate::serde::{Serde, SerdeError, SharedSerde};
+use millstream_state::Headers;
+
+use crate::serde::{Serde, SerdeContext, SerdeError, SharedSerde};
 
 use super::hash::Hash;
 
 /// The response header that holds the foreign key, or null. It is added where equal rows can have different hashes.
 pub(crate) const FOREIGN_KEY_HEADER: &str = "millstream-foreign-key";
+/// The response header that says that the foreign row exists, although it has no bytes.
+const EMPTY_ROW_HEADER: &str = "__millstream.fk.empty";
 const NO_HASH: u8 = 0x80;
 const SUBSCRIPTION_VERSION: u8 = 1;
 const RESPONSE_VERSION: u8 = 0;
@@ -106,10 +110,23 @@ pub(super) struct SubscriptionResponse {
     pub(super) hash: Option<Hash>,
     /// The serialized foreign value. Empty means that there is no foreign row, as in Kafka Streams' wire format.
     pub(super) foreign: Vec<u8>,
+    /// Whether there is a foreign row although `foreign` is empty. It is sent as a header, only in an exact topology.
+    pub(super) is_empty_row: bool,
     /// The destination partition, which is not serialized.
     pub(super) partition: Option<i32>,
     /// A key hash that selects the destination instead of `partition`. It is not serialized either.
     pub(super) key_hash: Option<u32>,
+}
+
+impl SubscriptionResponse {
+    /// Returns the foreign row of a received response, and removes the header that belongs to it.
+    pub(super) fn take_row(&self, headers: &Headers) -> Option<&[u8]> {
+        let is_marked = self.foreign.is_empty() && headers.last(EMPTY_ROW_HEADER).is_some();
+        if is_marked {
+            headers.remove(EMPTY_ROW_HEADER);
+        }
+        (is_marked || !self.foreign.is_empty()).then_some(&self.foreign)
+    }
 }
 
 pub(super) struct SubscriptionResponseSerde;
@@ -119,6 +136,18 @@ impl Serde<SubscriptionResponse> for SubscriptionResponseSerde {
         put_hash(response.hash.as_ref(), out);
         out.extend_from_slice(&response.foreign);
         Ok(())
+    }
+
+    fn serialize_at(
+        &self,
+        response: &SubscriptionResponse,
+        context: &SerdeContext<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SerdeError> {
+        if response.is_empty_row {
+            context.headers.add(EMPTY_ROW_HEADER, None);
+        }
+        self.serialize(response, out)
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<SubscriptionResponse, SerdeError> {
