@@ -476,7 +476,7 @@ impl StreamsConfig {
     /// fails, or the old application runs during the move, start again under another unused ID.
     ///
     /// Rows move by their record key, which must also be the key of a processor's store. `top_n` is computed again,
-    /// with the ranked rows of one old partition in memory. Replies and the IDs of `deduplicate` are copied to every
+    /// with the ranked rows of one old partition in memory. Replies and IDs stored without their key are copied to every
     /// partition that their key can reach. Sinks keep their offsets. Global stores, stores without a changelog, and
     /// topic settings from outside the topology are not copied. Async call IDs change with the application ID. A
     /// `Writer` keeps its partition count, so create a new one; a `Requester` refreshes it every second.

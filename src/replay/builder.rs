@@ -67,7 +67,7 @@ const SPARE_THREADS: usize = 4;
 ///
 /// - Slack and `close_when_idle` have no effect. `Topology::warnings` lists the parts that are not ordered.
 /// - Live runs vary in how several tasks interleave in one output partition, and in the intermediate results of a
-///   foreign-key join. A replay has all of those results.
+///   foreign-key join that no exact topology observes. A replay has all of those results.
 /// - Without ordering, records pass through all topics as in an application that never lags. Only records advance time
 ///   then, so a window in a quiet partition stays open until the end.
 /// - The wall clock is the time of the current row, timer or closing window. Wall-clock timers and punctuations run at

@@ -45,7 +45,12 @@ pub(super) fn round_sharing_by_lane(
         let count_in_subtopology =
             |lanes: &[(usize, u32)]| lanes.iter().filter(|(_, other)| *other == subtopology).count();
         let has_later_lane = count_in_subtopology(&lanes[position + 1..]) > 0;
-        if !has_later_lane && sharing[lane] == RoundSharing::Anywhere {
+        let is_independent = topology
+            .order_plan()
+            .lanes
+            .get(lane)
+            .is_some_and(|lane| lane.is_independent);
+        if (!has_later_lane || is_independent) && sharing[lane] == RoundSharing::Anywhere {
             continue;
         }
         let planned = topology

@@ -251,6 +251,29 @@ impl TaskContext {
         self.return_to(outer);
         result
     }
+    /// Continues with a record that has left the task and returned, as if its source record were being processed.
+    /// `number` distinguishes it from the other records of that source record.
+    pub(crate) fn resume(
+        &self,
+        origin: &RecordContext,
+        stream_time: i64,
+        number: u64,
+        f: &dyn Fn() -> super::ProcessResult,
+    ) -> super::ProcessResult {
+        self.with_context(origin, || {
+            // The IDs of async calls must stay the same if the record is processed again.
+            self.poll.cause.set(ForwardCause::Call);
+            self.poll.call.set(number);
+            let result = self.effects.track(self.collector(), || {
+                self.effects.record_effect();
+                self.at_stream_time(stream_time, f)
+            });
+            result.map_err(|mut error| {
+                self.attach_input(&mut error);
+                error
+            })
+        })
+    }
 
     fn enter_context(&self, context: &RecordContext) -> Position {
         self.set_position(Position {

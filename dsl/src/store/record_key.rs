@@ -26,7 +26,7 @@ pub fn record_key(topology: &Topology, store: &str, logged: &[u8]) -> Option<Vec
         let has_key = owner.operator.requests == Requests::Admits && row.bytes().is_ok() && !row.is_empty();
         return has_key.then(|| row.0.to_vec());
     }
-    store.keys.as_ref().filter(|keys| keys.codec.is_unique())?;
+    let keys = store.keys.as_ref().filter(|keys| keys.codec.is_unique())?;
     let suffix_bytes = match store.spec.kind {
         _ if store.timer_keys.is_some() => return Some(split(logged).ok()?.0.to_vec()),
         StoreKind::KeyValue { .. } | StoreKind::Lru { .. } | StoreKind::Versioned { .. } => 0,
@@ -38,5 +38,6 @@ pub fn record_key(topology: &Topology, store: &str, logged: &[u8]) -> Option<Vec
         // Checking the partitions of that other store is enough.
         StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => return None,
     };
-    Some(logged.get(..logged.len().checked_sub(suffix_bytes)?)?.to_vec())
+    let stored = logged.get(..logged.len().checked_sub(suffix_bytes)?)?;
+    keys.codec.record_key(stored).map(Vec::from)
 }

@@ -219,14 +219,6 @@ impl<K, V> Windows<K, V> {
 }
 
 impl<K, V> WindowStore<K, V> {
-    /// Reports a search that has found nothing, if windows from `from` onwards may have expired.
-    pub(crate) fn check_retention(&self, from: i64) {
-        let TypedStore { raw, context, name, .. } = &self.0.0;
-        if from < raw.readable_from(raw.observed_time()) {
-            context.count_expired_lookup(name);
-        }
-    }
-
     /// Sets a key's value in the window that begins at `start` (milliseconds since the epoch), or deletes it with
     /// `None`. Returns `false` and does nothing if the window has expired.
     ///

@@ -105,13 +105,13 @@ enum Previous<T> {
 }
 
 impl<K: 'static, T: 'static> Emitted<K, T> {
-    /// Opens the store of an operator that has no other, if the topology has added it.
+    /// Opens the store of an operator, if the topology has added it. It is added after all others.
     pub(crate) fn open(
         scope: &mut NodeScope<'_>,
         plan: Option<&EmittedPlan<K>>,
         value: SharedSerde<T>,
     ) -> Result<Option<Self>, Box<ProcessError>> {
-        let Some((plan, store)) = plan.zip(scope.stores().first().cloned()) else {
+        let Some((plan, store)) = plan.zip(scope.stores().last().cloned()) else {
             return Ok(None);
         };
         scope.hooks.table.emitted = Some(store.clone());

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{
     BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
     node::{ancestors, async_settings, descendants},
-    optimize,
+    optimize, round_trips,
 };
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
@@ -24,6 +24,14 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     };
     merge_sources(builder);
     optimize::optimize(builder, &mut writer);
+    round_trips::choose(&|round_trips| {
+        let mut writer = writer.clone();
+        writer.round_trips = round_trips;
+        write_and_check(builder, writer)
+    })
+}
+
+fn write_and_check(builder: &Builder, mut writer: TopologyWriter) -> Result<Topology, BuildError> {
     let mut draft = None;
     if builder.nodes.iter().any(|node| node.write_repartitioned.is_some()) {
         write_all(builder, draft.insert(writer.clone()), None);

@@ -139,8 +139,8 @@ impl EventTime {
     ///
     /// # What is not ordered
     ///
-    /// This list describes `StreamsBuilder::new()`. An exact topology corrects or rejects these cases, except for the
-    /// cache of a table that goes straight to a topic.
+    /// This list describes `StreamsBuilder::new()`. An exact topology corrects or rejects these cases, except for a
+    /// table that goes straight to a topic.
     ///
     /// - **An input meets records derived from itself in a store, such as a stream joined with its own re-keyed
     ///   aggregate.** The input runs ahead on a backlog, and a window or timer that gets both follows only its own

@@ -13,6 +13,7 @@ use super::{
 pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Result<Topology, BuildError> {
     let mut groups = components(&writer.nodes);
     groups.sort_by_key(|members| writer.added_sources.contains(&writer.nodes[members[0]].name));
+    groups.sort_by_key(|members| writer.last_sources.contains(&writer.nodes[members[0]].name));
     let mut subtopologies = Vec::new();
     let mut globals = Vec::new();
     for (id, members) in groups.iter().enumerate() {
@@ -30,6 +31,7 @@ pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Result<Top
         let violations = writer.violations;
         return Err(BuildError { violations });
     }
+    writer.report_hazards();
     let warnings = writer.judge_hazards()?;
     Ok(Topology {
         merges: Arc::default(),

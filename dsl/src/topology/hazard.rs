@@ -15,6 +15,8 @@ pub(crate) struct Hazard {
     risk: Option<Risk>,
     /// What it is under `StreamsBuilder::new`.
     severity: Severity,
+    /// The source for which the planner can remove it by delaying a table; see `round_trips.rs`.
+    pub(super) delay: Option<Arc<str>>,
     site: CallSite,
 }
 
@@ -23,6 +25,8 @@ enum Severity {
     Ordinary,
     Warning,
     Error,
+    /// A warning in an exact topology too.
+    Tolerated,
 }
 
 impl Hazard {
@@ -33,6 +37,7 @@ impl Hazard {
             text: text.into(),
             risk: None,
             severity: Severity::Warning,
+            delay: None,
             site: CallSite::caller(),
         }
     }
@@ -52,6 +57,23 @@ impl Hazard {
             severity: Severity::Error,
             ..Self::new(name, text)
         }
+    }
+
+    /// Creates a hazard that no builder may reject, because released programs have it.
+    pub(crate) fn tolerated(name: &Arc<str>, text: impl Into<String>) -> Self {
+        Self {
+            severity: Severity::Tolerated,
+            ..Self::new(name, text)
+        }
+    }
+
+    pub(super) fn is_tolerated(&self) -> bool {
+        self.severity == Severity::Tolerated
+    }
+
+    pub(super) fn unless_delayed(self, source: Option<&Arc<str>>) -> Self {
+        let delay = source.cloned();
+        Self { delay, ..self }
     }
 
     pub(crate) fn unless_accepted(self, risk: Risk) -> Self {
@@ -78,9 +100,9 @@ impl TopologyWriter {
         let open = self.hazards.iter().filter(is_open);
         let errors = open
             .clone()
-            .filter(|hazard| self.event_time.exact || hazard.severity == Severity::Error);
+            .filter(|hazard| (self.event_time.exact && !hazard.is_tolerated()) || hazard.severity == Severity::Error);
         let violations = Vec::from_iter(errors.map(|hazard| hazard.to_violation(self)));
-        let warnings = open.filter(|hazard| hazard.severity == Severity::Warning);
+        let warnings = open.filter(|hazard| matches!(hazard.severity, Severity::Warning | Severity::Tolerated));
         match violations.is_empty() {
             true => Ok(warnings
                 .map(|hazard| hazard.site.append_location(hazard.text.clone()))

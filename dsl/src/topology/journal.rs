@@ -51,6 +51,7 @@ impl Topology {
                     topics: part.sources.clone(),
                     acts_on_time: true,
                     is_separate: false,
+                    is_independent: false,
                 });
             }
         }
@@ -172,7 +173,7 @@ impl TopologyData {
 fn memory_ms(node: &Node, store: &StoreBuilder) -> i64 {
     let is_custom = node.operator.state == State::Custom;
     match (store.settings.kind(), &store.spec.kind, store.ttl) {
-        (_, StoreKind::Window { retention_ms, .. }, _) => *retention_ms,
+        (_, StoreKind::Window { retention_ms, .. }, _) => store.memory_ms.min(*retention_ms),
         (Kind::Index | Kind::HeldRecords | Kind::JoinBuffer | Kind::Suppression | Kind::UnmatchedRecords, ..) => 0,
         // A TTL does not limit an aggregate or a custom row, because each update renews it.
         (kind, _, Some(ttl)) if node.operator.output == Output::Table || (kind == Kind::Processor && !is_custom) => {

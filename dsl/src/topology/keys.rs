@@ -17,6 +17,10 @@ pub(crate) trait KeyCodec: Send + Sync {
     /// Returns the bytes by which `route` partitions the key, or `None` if its topic has another key type.
     /// Without a route, the topic has the keys in their stored encoding.
     fn partition_key(&self, stored: &[u8], route: Option<&KeyRoute>) -> Result<Option<Vec<u8>>, SerdeError>;
+    /// Returns the part of a stored key that is the key of its records, if it has one.
+    fn record_key<'a>(&self, stored: &'a [u8]) -> Option<&'a [u8]> {
+        Some(stored)
+    }
 }
 
 impl<K: 'static> KeyCodec for SharedSerde<K> {

@@ -32,6 +32,7 @@ mod origin;
 mod placement;
 pub(crate) mod requests;
 mod risk;
+mod round_trips;
 mod rules;
 mod serdes;
 mod source_errors;

@@ -145,6 +145,14 @@ impl Node {
         self.operator.updates != Updates::Last || self.has_state() || self.parents.len() > 1
     }
 
+    /// Returns the stores whose present rows the node reads or writes.
+    pub(super) fn current_stores(&self) -> &[Arc<str>] {
+        match self.operator.state {
+            State::Delayed => &[],
+            _ => &self.stores,
+        }
+    }
+
     pub(super) fn uses(&self, store: &StoreBuilder) -> bool {
         self.stores.contains(&store.spec.name)
     }
@@ -222,6 +230,21 @@ pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
         true => nodes[index].parents.clone(),
         false => (0..nodes.len()).filter(writes).collect(),
     }
+}
+
+/// Returns the parents of a node in its task. For the source of records that return, that is the node that has sent them.
+pub(super) fn parents_in_task(nodes: &[Node], index: usize) -> Vec<usize> {
+    if nodes[index].topic_kind() != Some(TopicKind::Returns) {
+        return nodes[index].parents.clone();
+    }
+    let stores = nodes[index].children.iter().filter_map(|n| nodes[*n].stores.last());
+    stores.filter_map(|store| store_owner(nodes, store)).collect()
+}
+
+/// Returns the topics that decide the partition of the records of the sources among `indices`.
+pub(super) fn partitioning_topics(nodes: &[Node], indices: &BTreeSet<usize>) -> Vec<TopicRef> {
+    let decides = |n: &usize| nodes[*n].topic_kind() != Some(TopicKind::Returns);
+    topics_read(nodes, indices.iter().copied().filter(decides))
 }
 
 /// Returns the children of a node. For a repartition sink, these are the sources of its topic.

@@ -138,6 +138,9 @@ pub(crate) enum State {
     InputRows,
     /// Parts of unfinished results, without keys of the user.
     Parts,
+    /// Like `Parts`, for what has left the task and not yet returned. The operator sees its stores as they were at the
+    /// time of its input, so the input that writes them may be ahead.
+    Delayed,
     /// The IDs or replies of requests. Their expiry does not depend on the order of records.
     Replies,
 }
@@ -184,9 +187,15 @@ pub(crate) enum TopicKind {
     /// The updates of a table, for its `group_by` or `top_n`.
     TableUpdates,
     /// Sent by the primary table of a foreign-key join.
-    Subscriptions,
-    /// Returned to the primary table of a foreign-key join. Only the last one of each key is defined.
-    Responses,
+    Subscriptions {
+        is_observed: bool,
+    },
+    /// Returned to the primary table of a foreign-key join. Unless it is observed, only the last of each key is defined.
+    Responses {
+        is_observed: bool,
+    },
+    /// Returns records to the task that has sent them, whatever their keys.
+    Returns,
     /// The retries of requests, on their way to the reply store.
     Retries,
 }
@@ -194,7 +203,17 @@ pub(crate) enum TopicKind {
 impl TopicKind {
     /// Whether the topic is part of the round trip of a foreign-key join, which discards outdated responses.
     pub(super) fn is_round_trip(self) -> bool {
-        matches!(self, Self::Subscriptions | Self::Responses)
+        matches!(self, Self::Subscriptions { .. } | Self::Responses { .. })
+    }
+
+    /// Whether the topic belongs to a foreign-key join that gives each update its result.
+    pub(super) fn is_observed(self) -> bool {
+        matches!(self, Self::Subscriptions { is_observed } | Self::Responses { is_observed } if is_observed)
+    }
+
+    /// Whether each record has the partition of the input that has caused it.
+    pub(super) fn returns(self) -> bool {
+        matches!(self, Self::Responses { .. } | Self::Returns)
     }
 
     pub(super) fn has_table_updates(self) -> bool {
@@ -243,6 +262,8 @@ operators! {
     global_lookup(s: Arc<str>, h: History):
                                        Results, Every,    Any,   Warn,      Unchanged, Global(s), h,      Passes;
     subscriptions():                   Results, Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Rejects;
+    read_delayed():                    Results, Last,     Any,   Warn,      Unchanged, Delayed,   Takes,  Passes;
+    resume_records():                  Results, Every,    Any,   Warn,      Unchanged, Delayed,   Takes,  Collects;
     send_keys():                       Results, Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Ends;
     collect_rows():                    Results, Every,    Any,   Warn,      Unchanged, Parts,     Takes,  Collects;
     admit_requests():                  Results, Every,    Any,   Warn,      Unchanged, Replies,   Takes,  Admits;

@@ -4,6 +4,7 @@
 //! records that an async operator holds do not depend on the partition. An exact topology reads no pattern.
 //! Topics that are merged into an output are included, because only a single task can order the records of a key.
 use std::{
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
     sync::Arc,
@@ -12,7 +13,7 @@ use std::{
 use super::{
     OffsetReset, Subtopology, TopicKind, TopicRef, Topology,
     growth::stateful_inputs,
-    node::{Node, depth_first_upstream, descendants, is_internal, store_users, topic_readers, topics_read},
+    node::{Node, is_internal, parents_in_task, reachable, store_users, topic_readers, topics_read},
     source_errors::own_errors,
 };
 use crate::{
@@ -54,16 +55,13 @@ impl PlacedInput<'_> {
     /// Returns the other topics whose keys meet those of this one in a store.
     pub fn joined_topics(&self) -> Vec<TopicRef> {
         let nodes = self.nodes;
-        let stores = descendants(nodes, self.source)
-            .into_iter()
-            .flat_map(|n| &nodes[n].stores);
-        let users = stores.flat_map(|store| store_users(nodes, store)).collect();
-        // A foreign-key response returns to the partition of its subscription, however the key is encoded.
-        let upstream = depth_first_upstream(nodes, users).into_iter();
-        let mut topics = topics_read(
-            nodes,
-            upstream.filter(|n| nodes[*n].topic_kind() != Some(TopicKind::Responses)),
-        );
+        let upstream = |n: usize| reachable(n, |n| parents_in_task(nodes, n));
+        let reached = (0..nodes.len()).filter(|n| !nodes[*n].stores.is_empty() && upstream(*n).contains(&self.source));
+        let stores = reached.flat_map(|n| &nodes[n].stores);
+        let inputs = stores.flat_map(|store| store_users(nodes, store)).flat_map(upstream);
+        // A record that returns has the partition of its sender, however the key is encoded.
+        let inputs = inputs.filter(|n| !nodes[*n].topic_kind().is_some_and(TopicKind::returns));
+        let mut topics = topics_read(nodes, BTreeSet::from_iter(inputs));
         topics.retain(|topic| topic != self.topic);
         topics
     }

@@ -17,7 +17,8 @@ pub enum Risk {
     UnversionedGlobalTable,
     /// Punctuations, timers, a TTL or the timestamps of a source follow the wall clock.
     WallClock,
-    /// An operator depends on intermediate updates that are not defined, as after a foreign-key join or a record cache.
+    /// An operator depends on intermediate updates that are not defined, as after a record cache, or where the results
+    /// of a foreign-key join meet its own input.
     IntermediateResults,
     /// A stream-time punctuation follows the records of its own task, and starts again with that task.
     Punctuation,

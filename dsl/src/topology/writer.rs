@@ -52,6 +52,9 @@ pub(crate) struct TopologyWriter {
     pub(crate) kept_null_keys: HashSet<Arc<str>>,
     /// Sources whose sub-topologies are numbered last, so that existing sub-topologies keep their IDs and local state.
     pub(crate) added_sources: Vec<Arc<str>>,
+    /// Like `added_sources`, for sub-topologies that are numbered after those.
+    pub(crate) last_sources: Vec<Arc<str>>,
+    pub(super) round_trips: super::round_trips::RoundTrips,
     /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.
     pub(crate) hashed_sources: HashMap<Arc<str>, Arc<super::Route>>,
     /// The table operators that depend on old values, by name.
@@ -406,7 +409,6 @@ impl TopologyWriter {
     /// Checks the rules and creates the topology.
     pub(crate) fn finish(mut self) -> Result<Topology, BuildError> {
         self.add_emitted_stores();
-        self.keep_ids_for_delayed_input();
         self.add_time_indexes();
         self.check_copartitions();
         self.check_requests();
@@ -425,19 +427,6 @@ impl TopologyWriter {
             });
         }
         group::topology(self, &flows)
-    }
-
-    /// In an exact topology, `deduplicate` must also recognize a duplicate that is `max_delay` late.
-    fn keep_ids_for_delayed_input(&mut self) {
-        let delay_ms = crate::window::whole_millis(self.event_time.producer_delay());
-        for store in self.stores.iter_mut().filter(|_| self.event_time.exact) {
-            if let (Some(keys), millstream_state::StoreKind::Window { retention_ms, .. }) =
-                (&store.keys, &mut store.spec.kind)
-                && matches!(keys.content, super::keys::Content::SeenIds)
-            {
-                *retention_ms = retention_ms.saturating_add(delay_ms);
-            }
-        }
     }
 }
 

@@ -67,7 +67,7 @@ fn count(stream: &KStream<String, i64>) -> KStream<String, i64> {
 fn one_repartition_keeps_a_new_key_together_and_in_order_under_faults() {
     type Step = fn(&KStream<String, i64>) -> KStream<String, i64>;
     for step in [KStream::clone as Step, count, |stream| {
-        stream.deduplicate(|_, n| *n, hours(1))
+        stream.deduplicate_per_key(|_, n| *n, hours(1), "once")
     }] {
         let topology =
             exact(|builder| step(&builder.stream::<String, i64>("in").select_key(|_, _| "all".to_owned())).to("out"));

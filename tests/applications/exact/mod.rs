@@ -2,14 +2,17 @@
 
 mod broker_time;
 mod custom_windows;
+mod deduplication;
 mod empty_rows;
 mod exceptions;
 mod failover;
+mod foreign_joins;
 mod implied;
 mod partitions;
 mod placement;
 mod rejections;
 mod requests;
 mod retractions;
+mod sequential;
 mod skipped_rows;
 mod waits;

@@ -162,7 +162,7 @@ fn undefined_updates_are_refused_only_where_they_matter() {
             .to_stream()
     };
     exact(|b| joined(b).to("out"));
-    check_risk(Risk::IntermediateResults, |b| drop(joined(b).group_by_key().count()));
+    exact(|b| drop(joined(b).group_by_key().count()));
     check_risk(Risk::IntermediateResults, |b| {
         let counts = input(b).group_by_key().count_with(Materialized::new().caching(true));
         counts.to_stream().filter(|_, n| *n == Some(3)).to("out");

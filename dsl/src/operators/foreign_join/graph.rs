@@ -1,18 +1,18 @@
 //! The nodes, topics and the store of a foreign-key join, in the order and with the names of Kafka Streams.
-use std::{cell::RefCell, collections::BTreeSet, slice::from_ref, sync::Arc};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
 
 use millstream_state::{LoggedHeaders, StoreKind};
 
 use crate::{
     engine::{KeyReuse, backfill::TableRole, partition_of_hash, port, table_port},
-    operators::table_source::result_rows,
+    operators::{prefixed_keys::PrefixedKeys, returns::add_return_topic, table_source::result_rows},
     options::{Materialized, TableJoined},
     serde::{OptionSerde, SharedSerde, read},
     stream::{Partitioner, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory},
     table::{
         KTable,
         emitted::{Emitted, EmittedPlan},
-        getter::{View, key_value},
+        getter::{ValueGetter, View, key_value},
     },
     topology::{
         Builder, Hazard, InternalTopic, Operator, Risk, Route, SinkTarget, Step, StoreBuilder, TopicKind,
@@ -23,7 +23,9 @@ use crate::{
 };
 
 use super::{
-    keys::{Router, SubscriptionKeys},
+    delayed::DelayPlan,
+    keys::Router,
+    observed::{DeferUpdates, InOrder, ResumeUpdates},
     recheck::SubscriptionSink,
     resolve::{Joiner, Resolve},
     respond::{RespondToForeignUpdate, RespondToSubscription, StoreSubscription},
@@ -98,7 +100,11 @@ struct JoinParts<K, V, KO, VO, VR> {
     /// In an exact topology, whether the rows of the tables are computed by functions that a deployment may change.
     is_computed: bool,
     is_foreign_computed: bool,
+    has_windows: bool,
 }
+
+/// The tables that are read as they were at an earlier update; see `observed.rs`.
+type Delay<K, V> = Option<Arc<DelayPlan<K, V>>>;
 
 impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K, V, KO, VO, VR> {
     fn write(
@@ -116,7 +122,18 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             let hazard = Hazard::if_exact(&names.result, text);
             writer.hazards.push(hazard.unless_accepted(Risk::CustomPartitioner));
         }
-        self.write_subscribe(writer);
+        let primary_delay = writer.delays_table_for(&names.response_source).then(|| {
+            Arc::new(DelayPlan {
+                store: format!("{}-rows", names.store).into(),
+                key: self.key.clone(),
+                value: self.value.clone(),
+                table: self.primary.clone(),
+                copies_rows: self.has_windows,
+            })
+        });
+        let is_observed = primary_delay.is_some();
+        self.write_subscribe(writer, primary_delay.clone());
+        self.write_registration(writer, is_observed);
         writer.copartition(&sources_with(foreign, &names.registration_source));
         // A response normally goes to the partition that is recorded in its subscription. If the primary table is
         // downstream of a repartition topic, the row may have moved to another partition since it subscribed. Responses
@@ -125,10 +142,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         let route = route.filter(|_| self.joined.partitioner.is_none());
         let response_route = route.clone().map(|route| (names.response_source.clone(), route));
         writer.hashed_sources.extend(response_route);
-        self.write_responders(writer, route);
-        self.write_response(writer);
+        let (foreign_delay, foreign_updates) = self.write_foreign_delay(writer, foreign);
+        self.write_responders(writer, route, foreign_delay, &foreign_updates);
+        self.write_response(writer, is_observed);
         writer.copartition(&sources_with(primary_sources, &names.response_source));
-        self.write_resolve(writer);
+        self.write_resolve(writer, primary_delay);
     }
 
     /// Whether a primary row can get another hash without an update.
@@ -136,8 +154,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         self.is_computed || !self.value.has_unique_encoding()
     }
 
-    fn write_subscribe(self: &Arc<Self>, writer: &mut TopologyWriter) {
-        let (names, parts) = (&self.names, self.clone());
+    fn write_subscribe(self: &Arc<Self>, writer: &mut TopologyWriter, delay: Delay<K, V>) {
+        let (names, parts, store) = (&self.names, self.clone(), delay.as_ref().map(|delay| delay.define()));
         let subscribe = factory(move |scope| {
             scope.set_table_role(TableRole::Consumer {
                 id: parts.names.store.clone(),
@@ -149,7 +167,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 .shared::<SubscriptionSink<KO>>(scope.name())
                 .get_or_init(|| sink);
             let reference = Arc::new(ReferenceSerde(parts.foreign_key.clone()));
+            // A back-fill may run the operator without its sink, so it must not use up numbers.
+            let delayed = delay.as_ref().filter(|_| !scope.is_backfilling);
+            let tracks_latest = parts.has_unstable_hash() && delay.is_none();
             Ok(table_port(Subscribe {
+                delayed: delayed.map(|delay| delay.open(scope)).transpose()?,
                 emitted: Emitted::open(scope, parts.emitted.as_deref(), reference)?,
                 is_foreign_computed: parts.is_foreign_computed && !scope.is_backfilling,
                 node: scope.name().clone(),
@@ -158,7 +180,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 extractor: parts.extractor.clone(),
                 key: parts.key.clone(),
                 reuse_key_bytes: KeyReuse::of(&parts.key, parts.reuse_key_bytes).applies(scope.context()),
-                latest: parts.has_unstable_hash().then(|| scope.context().shared(scope.name())),
+                latest: tracks_latest.then(|| scope.context().shared(scope.name())),
                 value: parts.value.clone(),
                 foreign_key: parts.foreign_key.clone(),
                 children: scope.children()?,
@@ -166,13 +188,24 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             })
             .into_table_join_side())
         });
-        let parents = from_ref(&self.primary_name);
-        writer.add_processor(&names.subscribe, parents, Operator::map(), subscribe);
+        writer.add_processor(
+            &names.subscribe,
+            from_ref(&self.primary_name),
+            Operator::map(),
+            subscribe,
+        );
+        if let Some(store) = store {
+            writer.add_store(store, from_ref(&names.subscribe));
+        }
         if let Some(emitted) = &self.emitted {
             writer
                 .retractions
                 .insert(names.subscribe.clone(), emitted.sends(names.store.clone()));
         }
+    }
+
+    fn write_registration(&self, writer: &mut TopologyWriter, is_observed: bool) {
+        let names = &self.names;
         let nullable: SharedSerde<Option<KO>> = Arc::new(OptionSerde::new(self.foreign_key.clone()));
         let partitioner = self.joined.other_partitioner.clone().map(|choose| {
             let partitioner = move |topic: &str, key: &Option<KO>, _: &Subscription, count: i32| {
@@ -193,13 +226,84 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             partitioner,
         });
         let target = SinkTarget::Internal(topic.clone());
-        let parents = from_ref(&names.subscribe);
-        writer.add_sink(&names.registration_sink, target, parents, Operator::map(), sink);
+        writer.add_sink(
+            &names.registration_sink,
+            target,
+            from_ref(&names.subscribe),
+            Operator::map(),
+            sink,
+        );
         let source = source_factory(nullable, shared(SubscriptionSerde), TimestampExtractor::Record);
-        writer.add_reader(&names.registration_source, topic, TopicKind::Subscriptions, source);
+        writer.add_reader(
+            &names.registration_source,
+            topic,
+            TopicKind::Subscriptions { is_observed },
+            source,
+        );
     }
 
-    fn write_responders(self: &Arc<Self>, writer: &mut TopologyWriter, route: Option<Arc<Route>>) {
+    /// Also returns the node that forwards the updates of the foreign table.
+    fn write_foreign_delay(
+        &self,
+        writer: &mut TopologyWriter,
+        sources: &BTreeSet<Arc<str>>,
+    ) -> (Delay<KO, VO>, Arc<str>) {
+        if !writer.delays_table_for(&self.names.registration_source) {
+            return (None, self.foreign_name.clone());
+        }
+        let name = |suffix: &str| -> Arc<str> { format!("{}-foreign{suffix}", self.names.store).into() };
+        let delay = Arc::new(DelayPlan {
+            store: name("-rows"),
+            key: self.foreign_key.clone(),
+            value: self.foreign_value.clone(),
+            table: self.foreign.clone(),
+            copies_rows: true,
+        });
+        let (plan, versioned, role) = (delay.clone(), self.foreign_versioned, self.foreign_role());
+        let defer = factory(move |scope| {
+            scope.set_table_role(role());
+            Ok(table_port(DeferUpdates {
+                node: scope.name().clone(),
+                versioned,
+                foreign: (!scope.is_backfilling).then(|| plan.open(scope)).transpose()?,
+                sink: scope.children()?,
+            })
+            .into_table_join_side())
+        });
+        let (sender, receiver, plan) = (name("-sender"), name("-receiver"), delay.clone());
+        writer.add_processor(&sender, from_ref(&self.foreign_name), Operator::map(), defer);
+        writer.add_store(delay.define(), from_ref(&sender));
+        let source = add_return_topic(writer, &name(""), &sender, sources);
+        let resume = factory(move |scope| {
+            Ok(port(ResumeUpdates {
+                node: scope.name().clone(),
+                foreign: plan.open(scope)?,
+                children: scope.table_children()?,
+            }))
+        });
+        writer.add_processor(&receiver, &[source], Operator::read_delayed(), resume);
+        for store in self.foreign.stores.iter().chain([&delay.store]) {
+            writer.connect(&receiver, store);
+        }
+        (Some(delay), receiver)
+    }
+
+    /// A new join has no subscriptions to respond to, but the foreign table must still contain all its rows.
+    fn foreign_role(&self) -> impl Fn() -> TableRole + use<K, V, KO, VO, VR> {
+        let id: Arc<str> = format!("{}/foreign", self.names.store).into();
+        move || TableRole::Consumer {
+            id: id.clone(),
+            is_new: false,
+        }
+    }
+
+    fn write_responders(
+        self: &Arc<Self>,
+        writer: &mut TopologyWriter,
+        route: Option<Arc<Route>>,
+        delay: Delay<KO, VO>,
+        foreign_updates: &Arc<str>,
+    ) {
         let (names, parts) = (&self.names, self.clone());
         let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
         let primary_key = (!self.key.has_unique_encoding()).then(|| primary.clone());
@@ -221,11 +325,14 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         );
         let includes_foreign_key = self.has_unstable_hash();
         let route = route.map(|route| (route, primary.clone()));
-        let (parts, first_route) = (self.clone(), route.clone());
+        let (parts, first_route, plan) = (self.clone(), route.clone(), delay.clone());
         let respond_now = factory(move |scope| {
             Ok(port(RespondToSubscription {
                 node: scope.name().clone(),
-                foreign: (parts.foreign.factory)(scope)?,
+                foreign: match &plan {
+                    Some(plan) => plan.open(scope)?,
+                    None => (parts.foreign.factory)(scope)?,
+                },
                 value: parts.foreign_value.clone(),
                 children: scope.children()?,
                 foreign_key_serde: includes_foreign_key.then(|| parts.foreign_key.clone()),
@@ -236,16 +343,31 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         writer.add_processor(
             &names.respond_now,
             from_ref(&names.receive),
-            Operator::map(),
+            reader(&delay),
             respond_now,
         );
-        let parts = self.clone();
+        self.write_foreign_responder(writer, route, foreign_updates);
+        writer.add_store(self.store(primary), &[names.receive.clone(), names.respond_all.clone()]);
+        for store in self
+            .foreign
+            .stores
+            .iter()
+            .chain(delay.as_ref().map(|delay| &delay.store))
+        {
+            writer.connect(&names.respond_now, store);
+        }
+    }
+
+    fn write_foreign_responder(
+        self: &Arc<Self>,
+        writer: &mut TopologyWriter,
+        route: Option<(Arc<Route>, Arc<dyn keys::KeyCodec>)>,
+        foreign_updates: &Arc<str>,
+    ) {
+        let (names, parts, includes_foreign_key) = (&self.names, self.clone(), self.has_unstable_hash());
+        let role = (*foreign_updates == self.foreign_name).then(|| self.foreign_role());
         let respond_all = factory(move |scope| {
-            // A new join has no subscriptions to respond to, but the foreign table must still contain all its rows.
-            scope.set_table_role(TableRole::Consumer {
-                id: format!("{}/foreign", parts.names.store).into(),
-                is_new: false,
-            });
+            scope.set_table_role(role.as_ref().map(|role| role()).unwrap_or_default());
             Ok(table_port(RespondToForeignUpdate {
                 node: scope.name().clone(),
                 versioned: parts.foreign_versioned,
@@ -261,19 +383,15 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         });
         writer.add_processor(
             &names.respond_all,
-            from_ref(&self.foreign_name),
+            from_ref(foreign_updates),
             Operator::map(),
             respond_all,
         );
-        writer.add_store(self.store(primary), &[names.receive.clone(), names.respond_all.clone()]);
-        for store in &self.foreign.stores {
-            writer.connect(&names.respond_now, store);
-        }
     }
 
     fn store(&self, primary: Arc<dyn keys::KeyCodec>) -> StoreBuilder {
-        let foreign = Arc::new(self.foreign_key.clone());
-        let keys = Arc::new(SubscriptionKeys { foreign, primary });
+        let (prefix, rest) = (Arc::new(self.foreign_key.clone()), primary);
+        let keys = Arc::new(PrefixedKeys { prefix, rest });
         let has_partitioner = self.joined.partitioner.is_some() || self.joined.other_partitioner.is_some();
         let mut store = subscription_store(&self.names.store, keys.clone());
         store.mover = Some(super::growth::mover(
@@ -284,7 +402,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         store
     }
 
-    fn write_response(&self, writer: &mut TopologyWriter) {
+    fn write_response(&self, writer: &mut TopologyWriter, is_observed: bool) {
         let names = &self.names;
         let sink = sink_factory(SinkOptions {
             key: shared(PrimaryKeySerde(self.key.clone())),
@@ -303,7 +421,12 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             shared(SubscriptionResponseSerde),
             TimestampExtractor::Record,
         );
-        writer.add_reader(&names.response_source, topic, TopicKind::Responses, source);
+        writer.add_reader(
+            &names.response_source,
+            topic,
+            TopicKind::Responses { is_observed },
+            source,
+        );
     }
 
     /// Returns the partitioner that sends a response to the task of its primary row. It uses the user's partitioner if
@@ -327,13 +450,18 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         )
     }
 
-    fn write_resolve(self: &Arc<Self>, writer: &mut TopologyWriter) {
-        let (names, parts) = (&self.names, self.clone());
+    fn write_resolve(self: &Arc<Self>, writer: &mut TopologyWriter, delay: Delay<K, V>) {
+        let (names, parts, plan) = (&self.names, self.clone(), delay.clone());
         let resolve = factory(move |scope| {
-            Ok(port(Resolve {
+            let delayed = plan.as_ref().map(|plan| plan.open(scope)).transpose()?;
+            let primary: Rc<dyn ValueGetter<K, V>> = match &delayed {
+                Some(delayed) => delayed.clone(),
+                None => (parts.primary.factory)(scope)?,
+            };
+            let resolve = Resolve {
                 node: scope.name().clone(),
                 is_left_join: parts.is_left_join,
-                primary: (parts.primary.factory)(scope)?,
+                primary,
                 value: parts.value.clone(),
                 foreign: parts.foreign_value.clone(),
                 key: parts.key.clone(),
@@ -344,21 +472,38 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 children: scope.children::<K, Option<VR>>()?,
                 sink: scope.context().shared(&parts.names.subscribe),
                 buffer: RefCell::default(),
-            }))
+            };
+            Ok(match delayed {
+                None => port(resolve),
+                Some(primary) => port(InOrder {
+                    node: scope.name().clone(),
+                    primary,
+                    resolve: Rc::new(resolve),
+                }),
+            })
         });
         writer.add_processor(
             &names.resolve,
             from_ref(&names.response_source),
-            Operator::map(),
+            reader(&delay),
             resolve,
         );
-        for store in &self.primary.stores {
+        for store in self
+            .primary
+            .stores
+            .iter()
+            .chain(delay.as_ref().map(|delay| &delay.store))
+        {
             writer.connect(&names.resolve, store);
         }
     }
 }
 
-fn subscription_store(name: &Arc<str>, keys: Arc<SubscriptionKeys>) -> StoreBuilder {
+fn reader<K, V>(delay: &Delay<K, V>) -> Operator {
+    delay.as_ref().map_or_else(Operator::map, |_| Operator::read_delayed())
+}
+
+fn subscription_store(name: &Arc<str>, keys: Arc<PrefixedKeys>) -> StoreBuilder {
     let kind = StoreKind::KeyValue { timestamped: true };
     // Never cached: a foreign row update must see every subscription, and no operator consumes the store's updates.
     let mut store = StoreBuilder::persistent(name.clone(), kind, Settings::of(manifest::Kind::Subscriptions));
@@ -466,6 +611,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             versioned: self.view.is_versioned(),
             foreign_versioned: other.view.is_versioned(),
             emitted: EmittedPlan::of(self, builder, &self.view.lineage()),
+            has_windows: self.view.lineage().windows.is_some(),
             is_computed: builder.event_time.exact && self.view.lineage().is_computed,
             is_foreign_computed: builder.event_time.exact && other.view.lineage().is_computed,
         })

@@ -2,20 +2,21 @@
 //! and its `partition` field is set to the new partition of its primary row.
 use std::sync::Arc;
 
-use super::{keys::SubscriptionKeys, wire::SubscriptionSerde};
+use super::wire::SubscriptionSerde;
 use crate::{
+    operators::prefixed_keys::PrefixedKeys,
     serde::{Serde, SerdeError},
     topology::growth::{Destination, Obstacle, OpenMover, Router, RowMover},
 };
 
 struct SubscriptionMover {
-    keys: Arc<SubscriptionKeys>,
+    keys: Arc<PrefixedKeys>,
     foreign: Router,
     primary: Router,
 }
 
 /// Returns the mover for the subscription store. `subscriber` is a node in the task of the primary table.
-pub(super) fn mover(keys: Arc<SubscriptionKeys>, subscriber: Arc<str>, has_partitioner: bool) -> OpenMover {
+pub(super) fn mover(keys: Arc<PrefixedKeys>, subscriber: Arc<str>, has_partitioner: bool) -> OpenMover {
     Arc::new(move |foreign, of_node| {
         let (keys, primary) = (keys.clone(), of_node(&subscriber));
         if has_partitioner && (foreign.growth.rehashes || primary.growth.rehashes) {
@@ -32,7 +33,7 @@ impl RowMover for SubscriptionMover {
                 let (mut subscription, mut bytes) = (SubscriptionSerde.deserialize(value)?, Vec::new());
                 let partition = self
                     .primary
-                    .new_partition(&*self.keys.primary, &subscription.primary_key)?;
+                    .new_partition(&*self.keys.rest, &subscription.primary_key)?;
                 subscription.partition = Some(partition);
                 SubscriptionSerde.serialize(&subscription, &mut bytes)?;
                 Ok(Destination::Rewritten(to, bytes))

@@ -4,13 +4,16 @@
 //! subscribes to its foreign key through a topic (`subscribe.rs`). The foreign side stores the subscription, and
 //! responds immediately and whenever the foreign row changes (`respond.rs`). The response returns through a second
 //! topic and is joined if the primary row is unchanged (`resolve.rs`). `graph.rs` connects the nodes.
+//! If an exact topology observes the updates of the result, no response is outdated (`observed.rs`).
 #[cfg(test)]
 mod decoders;
+mod delayed;
 mod graph;
 mod growth;
 mod hash;
 mod keys;
 mod latest;
+mod observed;
 mod recheck;
 mod resolve;
 mod respond;

@@ -13,7 +13,7 @@ use super::{
     latest::LatestSubscriptions,
     recheck::{SubscriptionSink, take_rechecked_key},
     subscribe::Extractor,
-    wire::{FOREIGN_KEY_HEADER, SubscriptionResponse},
+    wire::{FOREIGN_KEY_HEADER, SubscriptionResponse, UpdateNumber},
 };
 
 /// Joins a row with the foreign row, if there is one.
@@ -137,6 +137,9 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, 
     for Resolve<K, V, KO, VO, VR>
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, SubscriptionResponse>) -> ProcessResult {
+        if UpdateNumber::take(record.headers).is_some_and(|update| !update.has_result) {
+            return Ok(());
+        }
         let rechecked = take_rechecked_key(record.headers);
         let foreign = record.value.take_row(record.headers);
         let resolved = match self.resolve(cx, &record, foreign) {

@@ -5,6 +5,7 @@ use millstream_state::{Headers, KeyValueStore};
 
 use crate::{
     engine::{Change, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TableReceiver, TaskContext},
+    operators::prefixed_keys::put_prefix,
     serde::{Serde, SerdeError, SharedSerde, write, write_key},
     table::{faults, getter::ValueGetter},
     topology::keys::KeyCodec,
@@ -12,7 +13,9 @@ use crate::{
 
 use super::keys::Router;
 use super::recheck::is_recheck;
-use super::wire::{FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionResponse, SubscriptionSerde, put_prefix};
+use super::wire::{
+    FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionResponse, SubscriptionSerde, UpdateNumber,
+};
 
 /// Stores or deletes a subscription, and forwards it.
 pub(super) struct StoreSubscription<KO> {
@@ -100,7 +103,15 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for StoreSubscription<KO> {
                     };
                     self.children.forward(cx, record.with_value(&without_result))
                 }
-                Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
+                Err(error) => {
+                    cx.operator_failed(error, record.timestamp, record.headers)?;
+                    // An update with a number needs a response in any case.
+                    let skipped = Subscription {
+                        instruction: Instruction::Unsubscribe,
+                        ..record.value.clone()
+                    };
+                    self.children.forward(cx, record.with_value(&skipped))
+                }
             },
         }
     }
@@ -171,6 +182,20 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         Ok(Some(found.map_or(record.timestamp, |time| record.timestamp.max(time))))
     }
 
+    /// Returns the number of an update that has no result, because later ones wait for it.
+    fn acknowledge(&self, cx: &TaskContext, record: &Record<'_, Option<KO>, Subscription>) -> ProcessResult {
+        let Some(UpdateNumber { number, .. }) = UpdateNumber::of(record.headers) else {
+            return Ok(());
+        };
+        let (key, has_result) = (&record.value.primary_key, false);
+        let headers = UpdateNumber { number, has_result }.added_to(cx.no_headers());
+        let response = SubscriptionResponse {
+            partition: record.value.partition,
+            ..SubscriptionResponse::default()
+        };
+        (self.children).forward(cx, Record::new(key, &response, record.timestamp, &headers))
+    }
+
     /// Writes the foreign row into the response, and returns its timestamp. Stored JSON is copied, not deserialized.
     fn read_foreign_row(
         &self,
@@ -214,8 +239,9 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondToS
         let mut response = self.response.take();
         let prepared = self.prepare(cx, &record, &mut response);
         let result = match prepared.and_then(|time| Ok((time, self.headers(&record)?))) {
-            Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-            Ok((None, _)) => Ok(()),
+            Err(error) => (cx.operator_failed(error, record.timestamp, record.headers))
+                .and_then(|()| self.acknowledge(cx, &record)),
+            Ok((None, _)) => self.acknowledge(cx, &record),
             Ok((Some(timestamp), headers)) => {
                 let key = &record.value.primary_key;
                 let headers = headers.as_ref().unwrap_or(record.headers);

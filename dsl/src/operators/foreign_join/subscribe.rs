@@ -4,6 +4,8 @@
 //! value, so that a response to an older value can be detected.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
+use millstream_state::Headers;
+
 use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
     serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write_key},
@@ -16,9 +18,10 @@ use crate::{
 use crate::operators::key_pair::KeyPair;
 
 use super::{
+    delayed::DelayedTable,
     hash::hash128,
     latest::LatestSubscriptions,
-    wire::{Instruction, Subscription},
+    wire::{Instruction, Subscription, UpdateNumber},
 };
 
 /// Extracts the foreign key of a row, if it has one.
@@ -41,6 +44,8 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) emitted: Option<Emitted<K, Option<KO>>>,
     /// Whether a foreign row can vanish without a tombstone, because a function of its table has changed.
     pub(super) is_foreign_computed: bool,
+    /// Set if each update needs its result.
+    pub(super) delayed: Option<Rc<DelayedTable<K, V>>>,
 }
 
 /// The stored form of a row's foreign key: the byte 1 and the key, or the byte 0 if the row has none.
@@ -113,6 +118,20 @@ impl<K, V: 'static, KO> Subscribe<K, V, KO> {
         })
     }
 
+    /// Returns the headers for the last subscription of an update that needs its result.
+    fn numbered_headers(
+        &self,
+        cx: &TaskContext,
+        change: &Change<'_, K, V>,
+        plan: &Plan<KO>,
+    ) -> Result<Option<Headers>, Box<ProcessError>> {
+        let Some(delayed) = self.delayed.as_ref().filter(|_| plan.iter().any(Option::is_some)) else {
+            return Ok(None);
+        };
+        let (number, has_result) = (delayed.defer(cx, change)?, true);
+        Ok(Some(UpdateNumber { number, has_result }.added_to(change.headers)))
+    }
+
     fn prepare(
         &self,
         cx: &TaskContext,
@@ -178,10 +197,11 @@ impl<K: 'static, V: 'static, KO: 'static> TableReceiver<K, V> for Subscribe<K, V
         let mut scratch = self.scratch.take();
         let planned = self
             .plan(cx, &change, &mut scratch)
-            .and_then(|plan| self.prepare(cx, &change, &mut scratch).map(|()| plan));
+            .and_then(|plan| self.prepare(cx, &change, &mut scratch).map(|()| plan))
+            .and_then(|plan| Ok((self.numbered_headers(cx, &change, &plan)?, plan)));
         let result = match planned {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
-            Ok(plan) => {
+            Ok((numbered, plan)) => {
                 let subscription = &mut scratch.subscription;
                 if let Some(latest) = &self.latest {
                     latest.record(subscription);
@@ -192,7 +212,13 @@ impl<K: 'static, V: 'static, KO: 'static> TableReceiver<K, V> for Subscribe<K, V
                         return Ok(());
                     };
                     subscription.instruction = instruction;
-                    let record = Record::new(&key, &*subscription, change.timestamp, change.headers);
+                    let headers = numbered.as_ref().filter(|_| instruction != Instruction::Unsubscribe);
+                    let record = Record::new(
+                        &key,
+                        &*subscription,
+                        change.timestamp,
+                        headers.unwrap_or(change.headers),
+                    );
                     self.children.forward(cx, Record { key_bytes, ..record })
                 })
             }

@@ -18,6 +18,8 @@ use super::hash::Hash;
 pub(crate) const FOREIGN_KEY_HEADER: &str = "millstream-foreign-key";
 /// The response header that says that the foreign row exists, although it has no bytes.
 const EMPTY_ROW_HEADER: &str = "__millstream.fk.empty";
+/// The header of an [`UpdateNumber`]: `number(8)`, followed by one more byte if there is no result.
+const UPDATE_HEADER: &str = "__millstream.fk.update";
 const NO_HASH: u8 = 0x80;
 const SUBSCRIPTION_VERSION: u8 = 1;
 const RESPONSE_VERSION: u8 = 0;
@@ -44,6 +46,41 @@ impl Instruction {
             3 => Self::SubscribeAndRespondIfFound,
             _ => return None,
         })
+    }
+}
+
+/// Identifies an update of the primary table in its last subscription, and in the one response that it must get.
+#[derive(Clone, Copy)]
+pub(super) struct UpdateNumber {
+    pub(super) number: u64,
+    /// False in a response that is sent only for its number.
+    pub(super) has_result: bool,
+}
+
+impl UpdateNumber {
+    #[inline]
+    pub(super) fn of(headers: &Headers) -> Option<Self> {
+        if headers.is_empty() {
+            return None;
+        }
+        let value = headers.last(UPDATE_HEADER)?.value?;
+        let (number, rest) = value.split_first_chunk()?;
+        Some(Self {
+            number: u64::from_be_bytes(*number),
+            has_result: rest.is_empty(),
+        })
+    }
+
+    #[inline]
+    pub(super) fn take(headers: &Headers) -> Option<Self> {
+        Self::of(headers).inspect(|_| headers.remove(UPDATE_HEADER))
+    }
+
+    pub(super) fn added_to(self, headers: &Headers) -> Headers {
+        let (headers, mut value) = (headers.clone(), self.number.to_be_bytes().to_vec());
+        value.extend((!self.has_result).then_some(0));
+        headers.add(UPDATE_HEADER, Some(&value));
+        headers
     }
 }
 
@@ -207,15 +244,6 @@ impl<K> Serde<Vec<u8>> for PrimaryKeySerde<K> {
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         self.0.partition_bytes(bytes)
     }
-}
-
-/// Writes the key prefix that a foreign key's rows share in the subscription store.
-pub(super) fn put_prefix(foreign_key: &[u8], out: &mut Vec<u8>) -> Result<(), SerdeError> {
-    let length = i32::try_from(foreign_key.len()).map_err(|_| SerdeError::new("a foreign key is longer than 2 GiB"))?;
-    out.clear();
-    out.extend_from_slice(&length.to_be_bytes());
-    out.extend_from_slice(foreign_key);
-    Ok(())
 }
 
 pub(super) fn shared<T>(serde: impl Serde<T> + 'static) -> SharedSerde<T> {

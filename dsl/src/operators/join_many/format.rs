@@ -113,15 +113,15 @@ impl<'a> Part<'a> {
 }
 
 /// A record of the stream.
-pub(super) struct WaitingRecord<'a> {
-    pub(super) timestamp: i64,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) value: Option<&'a [u8]>,
-    pub(super) headers: Headers,
+pub(in crate::operators) struct WaitingRecord<'a> {
+    pub(in crate::operators) timestamp: i64,
+    pub(in crate::operators) key: Option<&'a [u8]>,
+    pub(in crate::operators) value: Option<&'a [u8]>,
+    pub(in crate::operators) headers: Headers,
 }
 
 impl<'a> WaitingRecord<'a> {
-    pub(super) fn write<K, V>(
+    pub(in crate::operators) fn write<K, V>(
         record: &Record<'_, K, V>,
         key: &SharedSerde<K>,
         value: &SharedSerde<V>,
@@ -137,7 +137,7 @@ impl<'a> WaitingRecord<'a> {
         Ok(out)
     }
 
-    pub(super) fn read(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub(in crate::operators) fn read(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
         let record = Self {
             timestamp: reader.long()?,

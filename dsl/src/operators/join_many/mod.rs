@@ -20,6 +20,7 @@ mod sinks;
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
 
+pub(super) use self::format::WaitingRecord;
 use self::{
     buffer::Buffer,
     nodes::{FindRow, JoinRows, SelectKeys},

@@ -87,7 +87,7 @@ pub(crate) fn derive(writer: &TopologyWriter) -> Vec<Flow> {
             flow.inputs.insert(index);
             flow.repartitions.extend((kind != TopicKind::External).then_some(index));
             flow.unsettled_updates
-                .extend((kind == TopicKind::Responses).then_some(index));
+                .extend(matches!(kind, TopicKind::Responses { .. }).then_some(index));
         }
         flows.push(flow);
     }

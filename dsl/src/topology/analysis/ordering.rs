@@ -41,6 +41,8 @@ pub struct Lane {
     /// Whether each record updates only its own key, and only once. This requires that the lane shares no operator with
     /// another lane, and writes no repartition topic except the subscription topics of foreign-key joins.
     pub is_separate: bool,
+    /// Whether no result depends on how far the lane is ahead of the others of its sub-topology.
+    pub is_independent: bool,
 }
 
 /// One or more lanes that write to `topic` as a unit. Readers receive their records in the order that the task wrote.
@@ -166,6 +168,10 @@ impl Source {
     fn shared_store<'a>(&'a self, other: &'a Self) -> Option<&'a Arc<str>> {
         self.stores.intersection(&other.stores).next()
     }
+
+    fn meets(&self, other: &Self) -> bool {
+        self.shared_store(other).is_some() || !self.nodes.is_disjoint(&other.nodes)
+    }
 }
 
 /// Plans the lanes and writers, and returns each place where order cannot be guaranteed.
@@ -188,14 +194,16 @@ pub(super) fn plan(
                 topics: Vec::new(),
                 acts_on_time: source.acts_on_time,
                 is_separate: true,
+                is_independent: true,
             });
             plan.lanes.len() - 1
         });
         plan.lanes[lane].topics.extend_from_slice(&source.topics);
         let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
+        plan.lanes[lane].is_independent &= others.clone().all(|(other, _)| !source.meets(other));
         plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
         let subscribes = |sink: &TopicRef| {
-            topic_readers(nodes, sink).all(|n| nodes[n].topic_kind() == Some(TopicKind::Subscriptions))
+            topic_readers(nodes, sink).all(|n| matches!(nodes[n].topic_kind(), Some(TopicKind::Subscriptions { .. })))
         };
         plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.duplicates_records;
         plan.sources.extend_from_slice(&source.topics);
@@ -256,7 +264,11 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
             acts_on_time: part.nodes.iter().any(acts_on_time),
             topics: topics.refs(),
             kind: *kind,
-            stores: downstream.iter().flat_map(|n| nodes[*n].stores.clone()).collect(),
+            stores: downstream
+                .iter()
+                .flat_map(|n| nodes[*n].current_stores())
+                .cloned()
+                .collect(),
             sinks: downstream.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
             nodes: downstream,
         })
@@ -275,7 +287,16 @@ fn lane_labels(sources: &[Source], conflicts: &mut Vec<Conflict>) -> Vec<usize> 
     let mut pairs: Vec<_> = index_pairs()
         .filter(|(a, b)| a < b && sources[*a].subtopology == sources[*b].subtopology)
         .collect();
-    pairs.sort_by_key(|(a, b)| sources[*a].shared_store(&sources[*b]).is_none());
+    pairs.sort_by_key(|(a, b)| {
+        let (a, b) = (&sources[*a], &sources[*b]);
+        // An input must wait for the returning records that it meets, and not for the input that sends them.
+        let is_returning = |kind: TopicKind| kind == TopicKind::Returns || kind.is_observed();
+        let meets_returning = (is_returning(a.kind) || is_returning(b.kind)) && a.meets(b);
+        (
+            a.shared_store(b).is_none(),
+            a.shared_store(b).is_none() && !meets_returning,
+        )
+    });
     let mut labels: Vec<usize> = (0..sources.len()).collect();
     for (a, b) in pairs {
         let merged_labels: Vec<usize> = labels

@@ -233,7 +233,8 @@ fn check_movable(
         Some(keys) => matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique()),
         None => {
             store.settings.kind() == Kind::Processor
-                && store_users(nodes, &spec.name).all(|n| nodes[n].operator.state != State::Parts)
+                && store_users(nodes, &spec.name)
+                    .all(|n| !matches!(nodes[n].operator.state, State::Parts | State::Delayed))
         }
     };
     if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {

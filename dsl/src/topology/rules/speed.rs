@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use super::Plan;
 use crate::topology::{
     Hazard, Risk, TopicKind,
-    node::{clock_users, store_owner, timing},
+    node::{clock_users, operator_parts, parents, reachable, store_owner, timing},
     operator::{Order, Span, Updates},
 };
 
@@ -32,24 +32,74 @@ pub(super) fn unordered_topics(plan: &Plan<'_>) -> Option<Hazard> {
 
 /// Checks the operators downstream of a source for which only the last update of each key is defined.
 pub(super) fn unsettled_updates(plan: &Plan<'_>, source: usize) -> Option<Hazard> {
-    let nodes = plan.nodes;
-    nodes[source]
-        .topic_kind()
-        .filter(|kind| *kind == TopicKind::Responses)?;
-    let mut operators = order_sensitive_after(plan, source);
-    let is_tolerated = |n: usize| nodes[n].operator.updates == Updates::Observed && !nodes[n].has_state();
-    let reached = plan.reached_by(|flow| plan.writer.event_time.exact && flow.unsettled_records.contains(&source));
-    operators.extend(reached.filter(|n| nodes[*n].observes_updates() && !is_tolerated(*n)));
-    let child = |n: usize| nodes[n].children.first().copied().unwrap_or(n);
-    let text = format!(
-        "the results of {} can depend on processing speed, because only the final table is defined after the \
-         foreign-key join {}, not its updates or their times; to enrich a stream, use \
-         `stream.select_key(foreign_key).join(&table, ..)` with EventTime::ordered() instead",
-        names(plan, &operators)?,
-        // The source of the responses feeds the resolver, which feeds the node of the join result.
-        plan.writer.name_with_location(child(child(source)))
+    let (nodes, is_exact) = (plan.nodes, plan.writer.event_time.exact);
+    let Some(TopicKind::Responses { is_observed }) = nodes[source].topic_kind() else {
+        return None;
+    };
+    let mut required = order_sensitive_after(plan, source);
+    let reached = plan.reached_by(|flow| is_exact && flow.unsettled_records.contains(&source));
+    let observers = BTreeSet::from_iter(reached.filter(|n| nodes[*n].observes_updates()).chain(required.clone()));
+    required.extend(
+        (observers.iter()).filter(|n| nodes[**n].operator.updates != Updates::Observed || nodes[**n].has_state()),
     );
-    Some(Hazard::new(&nodes[source].name, text).unless_accepted(Risk::IntermediateResults))
+    let names = names(plan, &observers)?;
+    let child = |n: usize| nodes[n].children.first().copied().unwrap_or(n);
+    // The source of the responses feeds the resolver, which feeds the node of the join result.
+    let join = plan.writer.name_with_location(child(child(source)));
+    let (cause, delay) = if is_observed {
+        let (own, other) = race(plan, source, &observers)?;
+        let cause = format!(
+            "the records of {} cannot wait for the foreign-key join {join}, whose results they meet; call repartition() \
+             on the branch that meets them directly, or use `.to_stream().repartition().to_table_opt()` for a table",
+            nodes[other].source_topics().first()?.name()
+        );
+        (cause, own)
+    } else {
+        let cause = format!(
+            "only the final table is defined after the foreign-key join {join}, not its updates or their times; to enrich \
+             a stream, use `stream.select_key(foreign_key).join(&table, ..)` with EventTime::ordered() instead"
+        );
+        (cause, source)
+    };
+    let text = format!("the results of {names} can depend on processing speed, because {cause}");
+    let hazard = match required.is_empty() {
+        true => Hazard::tolerated(&nodes[source].name, text),
+        false => Hazard::new(&nodes[source].name, text),
+    };
+    let hazard = hazard.unless_delayed(is_exact.then_some(&nodes[delay].name));
+    Some(hazard.unless_accepted(Risk::IntermediateResults))
+}
+
+/// Returns the source of a join's subscriptions or `responses`, and a source of another lane that meets it on the way to
+/// one of the `observers`.
+fn race(plan: &Plan<'_>, responses: usize, observers: &BTreeSet<usize>) -> Option<(usize, usize)> {
+    let nodes = plan.nodes;
+    let writers = |n: usize| {
+        let owners = nodes[n].stores.iter().filter_map(|store| store_owner(nodes, store));
+        owners.flat_map(|owner| operator_parts(nodes, owner))
+    };
+    let causes = |n: usize| parents(nodes, n).into_iter().chain(writers(n)).collect();
+    let relevant = BTreeSet::from_iter(
+        observers
+            .iter()
+            .flat_map(|n| reachable(*n, causes))
+            .chain(observers.clone()),
+    );
+    let lane = |n: usize| plan.order.lane_of(nodes[n].source_topics().first()?);
+    let other_input = |own: usize| {
+        let reached = relevant.iter().filter(|n| plan.flows[**n].inputs.contains(&own));
+        let stores = BTreeSet::from_iter(reached.clone().flat_map(|n| nodes[*n].current_stores()));
+        let users =
+            (relevant.iter()).filter(|n| nodes[**n].current_stores().iter().any(|store| stores.contains(store)));
+        let mut inputs = reached.chain(users).flat_map(|n| &plan.flows[*n].inputs);
+        Some((own, *inputs.find(|n| lane(**n) != lane(own))?))
+    };
+    let inputs = parents(nodes, responses)
+        .into_iter()
+        .flat_map(|n| &plan.flows[n].inputs);
+    // Another join's subscriptions reach this sink only through that join's responses.
+    let subscriptions = inputs.filter(|n| matches!(nodes[**n].topic_kind(), Some(TopicKind::Subscriptions { .. })));
+    subscriptions.copied().chain([responses]).find_map(other_input)
 }
 
 /// Returns the order-sensitive operators that an internal topic affects. The nodes that share a clock count as one.

@@ -12,7 +12,9 @@ pub(super) fn slack(plan: &Plan<'_>) -> Option<Hazard> {
 pub(super) fn idle_time(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
     let event_time = plan.writer.event_time;
     event_time.idle_delay().filter(|_| plan.has_clock(index))?;
-    let is_ordered = |kind: TopicKind| event_time.ordered && kind != TopicKind::External && !kind.is_round_trip();
+    let is_ordered = |kind: TopicKind| {
+        event_time.ordered && kind != TopicKind::External && (!kind.is_round_trip() || kind.is_observed())
+    };
     let mut sources = plan.flows[index]
         .time
         .self_written_sources

@@ -11,8 +11,8 @@ use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
     analysis::time_flow::TimeFlow,
     node::{
-        Node, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, reachable,
-        reachable_from, store_owner, store_users, topics_read,
+        Node, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, parents_in_task,
+        partitioning_topics, reachable, reachable_from, store_owner, store_users, topics_read,
     },
     operator::{Output, TopicKind},
 };
@@ -50,8 +50,11 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
             .collect()
     };
     let topics = |indices: &BTreeSet<usize>| topics_read(nodes, indices.iter().copied());
-    let in_task = upstream_nodes_via(&|n| nodes[n].parents.clone());
-    let (inputs, upstream) = (topics(&in_task), topics(&upstream_nodes_via(&|n| parents(nodes, n))));
+    let in_task = upstream_nodes_via(&|n| parents_in_task(nodes, n));
+    let (inputs, upstream) = (
+        partitioning_topics(nodes, &in_task),
+        topics(&upstream_nodes_via(&|n| parents(nodes, n))),
+    );
     let through_tables = upstream_nodes_via(&|n| match nodes[n].operator.output {
         Output::Stream => Vec::new(),
         _ => parents(nodes, n),
