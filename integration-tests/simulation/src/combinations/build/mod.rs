@@ -207,6 +207,10 @@ impl NodeBuilder<'_> {
             Op::Timers(timers) => self.timers(timers)?,
             Op::Async { calls, capacity } => self.calls(calls, capacity)?,
             Op::Rolling(op) => self.rolling(op)?,
+            // The ID has the key, so both operators give the same results.
+            Op::Deduplicate { within } if self.plan.is_only_exact() && self.built.len() % 2 == 1 => self
+                .stream(0)?
+                .deduplicate_per_key(move |k, v| algebra.identity(*k, *v), ms(within), Named::default()),
             Op::Deduplicate { within } => self
                 .stream(0)?
                 .deduplicate(move |k, v| algebra.identity(*k, *v), ms(within)),

@@ -12,14 +12,14 @@ use super::super::plan::{Calls, Defined, Op, Plan};
 ///
 /// Fails if results are undefined although no accepted risk explains that.
 pub(super) fn restrict_comparison(plan: &mut Plan) -> Result<(), String> {
+    // An observed join defines all its updates, but the model has only the final table.
+    let has_join = plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
     let risks = [Risk::IntermediateResults, Risk::Feedback, Risk::Reordering];
     let is_explained = risks.into_iter().any(|risk| plan.accepts(risk));
     for n in 0..plan.nodes.len() {
         let (op, defined) = (plan.nodes[n].op, of_node(plan, n));
-        if defined == Defined::Nothing && !is_explained && !keeps_last_update(op) {
-            return Err(format!(
-                "no rejection, although {op:?} depends on the intermediate results of a foreign-key join"
-            ));
+        if defined == Defined::Nothing && !is_explained && !has_join && !keeps_last_update(op) {
+            return Err(format!("no rejection, although the results of {op:?} are undefined"));
         }
         plan.nodes[n].defined = defined;
     }

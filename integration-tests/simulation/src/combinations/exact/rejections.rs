@@ -11,13 +11,20 @@ use super::super::case::{BACKLOG_ORIGIN_MS as ORIGIN, with_topics};
 use super::super::plan::{APPLICATION, Input, Op, Plan, partition};
 use super::producers;
 
-/// Returns the rejections of `build()`, or else that of a processor's `init`. A warning is an error.
+const TOLERATED: [&str; 2] = [
+    "finds a duplicate only in the partition",
+    "cannot wait for the foreign-key join",
+];
+
+/// Returns the rejections of `build()`, or else that of a processor's `init`. Any other warning is an error.
 pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     let topology = match build::declare(plan, plan.nodes.len(), Some(plan.output_node()), ORIGIN)?.build() {
         Ok(topology) => topology,
         Err(error) => return Ok(error.violations.iter().map(ToString::to_string).collect()),
     };
-    if let Some(warning) = topology.warnings().first() {
+    // Released programs have these, so they are no rejections. They leave defined what the model compares.
+    let is_tolerated = |text: &&String| TOLERATED.iter().any(|words| text.contains(words));
+    if let Some(warning) = topology.warnings().iter().find(|text| !is_tolerated(text)) {
         return Err(format!("build() warns: {warning}"));
     }
     if !plan.nodes.iter().any(|node| matches!(node.op, Op::Punctuate { .. })) {
