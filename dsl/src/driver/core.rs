@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     engine::{GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
+    serde::{ReadBack, ReadBackGuard},
     topology::Topology,
     window::whole_millis,
 };
@@ -85,21 +86,25 @@ pub(super) struct Core {
 }
 
 /// Marks the driver as busy until dropped, so that a failed step also clears the flag.
-struct Busy<'a>(&'a Cell<bool>);
+struct Busy<'a> {
+    flag: &'a Cell<bool>,
+    _read_back: ReadBackGuard,
+}
 
 impl<'a> Busy<'a> {
     fn enter(flag: &'a Cell<bool>) -> Result<Self> {
         if flag.replace(true) {
             Err(DriverError::Busy)
         } else {
-            Ok(Self(flag))
+            let _read_back = ReadBack::All.enter();
+            Ok(Self { flag, _read_back })
         }
     }
 }
 
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
-        self.0.set(false);
+        self.flag.set(false);
     }
 }
 

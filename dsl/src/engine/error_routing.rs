@@ -128,7 +128,10 @@ impl TaskContext {
             self.source_errors(&error.node, headers)
                 .is_some_and(SourceErrors::may_skip)
         };
-        if self.is_global_update.get() && !self.handlers().processing_of_global_tables && !has_own_handler() {
+        // A row that cannot be stored would otherwise stop every start.
+        let is_unwritable = self.exact_rules.is_exact && error.kind == ProcessErrorKind::Serialization;
+        let is_handled = self.handlers().processing_of_global_tables || is_unwritable;
+        if self.is_global_update.get() && !is_handled && !has_own_handler() {
             return Err(error);
         }
         self.call_handler(DropReason::Processing, error, timestamp, headers)

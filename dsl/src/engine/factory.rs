@@ -147,6 +147,7 @@ pub struct NodeScope<'a> {
     pub(crate) sink: Option<SinkIndex>,
     /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,
+    pub(crate) writes_internal_topic: bool,
     /// The repartition topics that are partitioned by the key bytes of the input records.
     pub(crate) by_input_key: &'a [Arc<str>],
     /// The repartition topics, by the name of their source node.

@@ -216,7 +216,8 @@ pub struct Handlers {
     pub deserialization: Arc<dyn DeserializationHandler>,
     /// Handles operator errors.
     pub processing: Arc<dyn ProcessingHandler>,
-    /// Whether `processing` also handles errors in global tables, which are otherwise fatal. Default: false.
+    /// Whether `processing` also handles errors in global tables, which are otherwise fatal. Default: false. In an exact
+    /// topology, it always handles a row that cannot be serialized and read back.
     pub processing_of_global_tables: bool,
     /// Handles production errors.
     pub production: Arc<dyn ProductionHandler>,

@@ -7,7 +7,7 @@ use std::{rc::Rc, sync::Arc};
 
 use crate::{
     engine::{BoxError, ProcessError, ProcessErrorKind, Record, TaskContext, port},
-    serde::SharedSerde,
+    serde::{NormalizedKeys, SharedSerde},
     stream::{KStream, Named, factory},
     table::{GlobalKTable, getter::ValueGetter},
     topology::{GraphNode, Operator, Step, TopologyWriter, operator::History},
@@ -40,6 +40,7 @@ impl<KT, VT> GlobalRows<KT, VT> {
                 message,
             ));
         }
+        let _keys = NormalizedKeys::when(cx.exact_rules.is_exact);
         Ok(self.table.get_as_of(cx, key, None, timestamp)?.map(|(value, _)| value))
     }
 }

@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{Children, DropReason, ProcessResult, Receiver, Record, TaskContext, port},
-    serde::SharedSerde,
+    serde::{CheckedSerde, SharedSerde},
     stream::{
         KStream, Partitioner, Repartitioned, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory,
         source_factory_without_key_bytes,
@@ -112,6 +112,7 @@ impl<K: 'static, V: 'static> MergeRepartition for MergeableTopic<K, V> {
             reuse_key_bytes: false,
             // Downstream operators may each use a different serde for the same key.
             forwards_key_bytes: same_keys,
+            has_computed_keys: true,
             partitioner: None,
             kind: TopicKind::Repartition,
         };
@@ -131,6 +132,8 @@ struct Plan<K, V> {
     value: SharedSerde<V>,
     reuse_key_bytes: bool,
     forwards_key_bytes: bool,
+    /// Whether a function has returned the keys. Those of a source keep their bytes.
+    has_computed_keys: bool,
     partitioner: Option<Arc<dyn Partitioner<K, V>>>,
     kind: TopicKind,
 }
@@ -154,7 +157,10 @@ fn write_topic<K: 'static, V: 'static>(
         });
         writer.add_processor(&names.filter, parents, Operator::map(), filter);
         let sink = sink_factory(SinkOptions {
-            key: plan.key.clone(),
+            key: match plan.has_computed_keys && writer.event_time.exact {
+                true => CheckedSerde::for_computed_keys(plan.key.clone()),
+                false => plan.key.clone(),
+            },
             value: plan.value.clone(),
             reuse_key_bytes: plan.reuse_key_bytes,
             topic: topic.name.clone(),
@@ -231,6 +237,7 @@ fn repartition<K: 'static, V: 'static>(
         value: value.clone(),
         reuse_key_bytes: options.key.is_none() && stream.key_serde.is_some(),
         forwards_key_bytes: true,
+        has_computed_keys: stream.is_scattered(),
         partitioner: options.partitioner,
         kind,
     };
@@ -264,6 +271,7 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
         value,
         reuse_key_bytes: false,
         forwards_key_bytes: true,
+        has_computed_keys: true,
         partitioner: None,
         kind: TopicKind::Repartition,
     };

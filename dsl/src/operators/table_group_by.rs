@@ -12,8 +12,9 @@ use crate::{
         table_port,
     },
     serde::{
-        GroupedChange, Serde, SerdeError, SharedSerde,
+        Assurance, GroupedChange, Serde, SerdeError, SharedSerde,
         framing::{Reader, put_varint},
+        normalized,
     },
     stream::factory,
     table::{
@@ -100,9 +101,29 @@ pub(crate) fn table_group_by<K: 'static, V: 'static, K2: 'static, V2: 'static>(
 impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
     fn select(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Option<(K2, V2)>, Box<ProcessError>> {
         let Some(value) = value else { return Ok(None) };
-        let selected = cx.try_call(&self.node, || (self.selector)(key, value))?;
+        let mut selected = cx.try_call(&self.node, || (self.selector)(key, value))?;
+        // The sink cannot do this, because a retraction must reach the group that an earlier release has emitted.
+        if cx.exact_rules.is_exact
+            && let Some(group) = cx.call(&self.node, || normalized(&*self.key, &selected.0))?
+        {
+            selected.0 = group;
+        }
         let null = self.key.is_null(&selected.0) || self.value.is_null(&selected.1);
+        if !null && self.emitted.is_none() && cx.exact_rules.is_exact {
+            self.check_writable(cx, &selected)?;
+        }
         Ok((!null).then_some(selected))
+    }
+    /// No handler can skip the failure of the sink. The store of emitted results finds it first, but final results have none.
+    fn check_writable(&self, cx: &TaskContext, (group, value): &(K2, V2)) -> ProcessResult {
+        if self.key.assurance().min(self.value.assurance()) >= Assurance::Float {
+            return Ok(());
+        }
+        let mut bytes = Vec::with_capacity(128);
+        let write =
+            || (self.key.serialize_key(group, &mut bytes)).and_then(|()| self.value.serialize(value, &mut bytes));
+        cx.call(&self.node, write)?
+            .map_err(|e| faults::write("value", &self.node, e))
     }
     /// Returns up to two records: the change to the old group, and the addition to a different new group.
     fn records(

@@ -109,7 +109,7 @@ pub(crate) fn put_value<T>(serde: &dyn Serde<T>, value: &T, out: &mut Vec<u8>) -
 }
 
 pub(crate) fn value_json<T>(serde: &dyn Serde<T>, value: &T) -> Option<String> {
-    let mut bytes = Vec::new();
+    let (_only_shown, mut bytes) = (super::ReadBack::Nothing.enter(), Vec::new());
     Some(match write(serde, value, &mut bytes).ok()? {
         true => json_of(serde, &bytes),
         false => "null".to_owned(),

@@ -2,9 +2,11 @@
 //!
 //! A [`Serde`] handles one type. Types with an obvious format implement [`DefaultSerde`]; others need an explicit serde
 //! such as [`json`]. A key or value that may be null has the type `Option`; see [`Serde::is_null`].
+mod checked;
 #[cfg(test)]
 pub(crate) mod decoders;
 mod default;
+mod equality;
 mod erased;
 pub(crate) mod framing;
 mod grouped_change;
@@ -20,14 +22,17 @@ pub mod registry;
 mod scalar;
 mod strict;
 mod text;
+mod trace;
 mod windowed;
 
 use std::sync::Arc;
 
 use millstream_state::Headers;
 
+pub(crate) use checked::{CheckedSerde, Checks, ReadBack, ReadBackGuard};
 pub use default::DefaultSerde;
 pub(crate) use default::{find_default_serde, find_scalar_serde};
+pub(crate) use equality::{normalized, with_sorted_sets};
 pub(crate) use erased::KeyBytes;
 #[doc(hidden)]
 pub use erased::{AnyTypeSerde, TopicSerdes};
@@ -42,6 +47,7 @@ pub use primitive::{BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde
 pub use strict::sorted;
 pub use text::RowText;
 pub(crate) use text::json_of;
+pub(crate) use trace::NormalizedKeys;
 pub use windowed::{SessionWindowedSerde, TimeWindowedSerde};
 
 /// A serialization or deserialization error. Never contains the payload.
@@ -171,7 +177,8 @@ pub trait Serde<T>: Send + Sync {
     /// ```
     ///
     /// # Errors
-    /// Fails if the value cannot be represented. The error goes to the production handler.
+    /// Fails if the value cannot be represented. The error goes to the production handler. In an exact topology, a key or
+    /// value for a store or an internal topic also fails if it cannot be deserialized again.
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError>;
 
     /// Deserializes a value from all of `bytes`.
@@ -377,6 +384,22 @@ pub trait Serde<T>: Send + Sync {
     fn is_json(&self) -> bool {
         false
     }
+    /// Which of the checks of an exact topology the serde does not need.
+    #[doc(hidden)]
+    fn assurance(&self) -> Assurance {
+        Assurance::None
+    }
+}
+
+/// What is known about the bytes that a serde writes. Not a stable interface.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Assurance {
+    None,
+    /// It reads back what it writes, or it checks that.
+    Readable,
+    /// It reads back what it writes, and has no floats.
+    Plain,
 }
 
 /// A shared serde, as stored in a topology.
@@ -392,6 +415,9 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     }
     fn is_json(&self) -> bool {
         (**self).is_json()
+    }
+    fn assurance(&self) -> Assurance {
+        (**self).assurance()
     }
     fn is_internal(&self) -> bool {
         (**self).is_internal()
@@ -466,6 +492,8 @@ pub struct SerdeContext<'a> {
     pub is_key: bool,
     /// Headers of the record.
     pub headers: &'a Headers,
+    /// Whether the topology will deserialize the record.
+    pub(crate) is_read_again: bool,
 }
 impl<'a> SerdeContext<'a> {
     /// Creates the context for a key.
@@ -474,6 +502,7 @@ impl<'a> SerdeContext<'a> {
             topic,
             is_key: true,
             headers,
+            is_read_again: false,
         }
     }
     /// Creates the context for a value.
@@ -482,7 +511,11 @@ impl<'a> SerdeContext<'a> {
             topic,
             is_key: false,
             headers,
+            is_read_again: false,
         }
+    }
+    pub(crate) fn read_again(self, is_read_again: bool) -> Self {
+        Self { is_read_again, ..self }
     }
 }
 

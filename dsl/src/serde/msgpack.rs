@@ -10,7 +10,7 @@ use serde::{
 use super::{
     Serde, SerdeContext, SerdeError, json,
     json_error::describe_mismatch,
-    strict::{KEY_RULES, Strict},
+    strict::{KEY_RULES, Strict, sorted},
 };
 
 /// The nesting limit, which is the same as for JSON. Deeper input could overflow the stack.
@@ -63,7 +63,7 @@ fn deserialize_error(error: &Error) -> SerdeError {
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        write(value, out, "MessagePack cannot represent the value")
+        write(&Strict::<_, 0>(value), out, "MessagePack cannot represent the value")
     }
 
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
@@ -105,7 +105,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
     }
 
     fn to_json(&self, value: &T) -> Option<String> {
-        serde_json::to_string(value).ok()
+        serde_json::to_string(&sorted(value)).ok()
     }
 }
 

@@ -1,5 +1,5 @@
 //! The serde of `Option`, which represents null.
-use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
+use super::{Assurance, IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
 
 /// `None` is null (no bytes); `Some` has the format of the inner serde.
 #[derive(Clone)]
@@ -25,6 +25,9 @@ impl<T> OptionSerde<T> {
     }
 }
 impl<T> Serde<Option<T>> for OptionSerde<T> {
+    fn assurance(&self) -> Assurance {
+        self.0.assurance()
+    }
     fn has_unique_encoding(&self) -> bool {
         self.0.has_unique_encoding()
     }

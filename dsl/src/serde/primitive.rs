@@ -1,14 +1,17 @@
 //! Serdes of the simple types, in the formats of Kafka's own serializers: numbers big-endian, text UTF-8.
 use ascii::AsAsciiStr;
 
-use super::{Serde, SerdeError, text::quoted};
+use super::{Assurance, Serde, SerdeContext, SerdeError, text::quoted, trace};
 
 macro_rules! number_serde {
-    ($(#[$doc:meta])* $name:ident, $type:ty) => {
+    ($(#[$doc:meta])* $name:ident, $type:ty, $assurance:ident $(, $in_key:path)?) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default)]
         pub struct $name;
         impl Serde<$type> for $name {
+            fn assurance(&self) -> Assurance {
+                Assurance::$assurance
+            }
             fn has_unique_encoding(&self) -> bool {
                 true
             }
@@ -16,6 +19,12 @@ macro_rules! number_serde {
                 out.extend_from_slice(&value.to_be_bytes());
                 Ok(())
             }
+            $(fn serialize_key(&self, key: &$type, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+                self.serialize(&$in_key(*key), out)
+            }
+            fn serialize_at(&self, value: &$type, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+                self.serialize(&if at.is_key { $in_key(*value) } else { *value }, out)
+            })?
             fn deserialize(&self, bytes: &[u8]) -> Result<$type, SerdeError> {
                 bytes.try_into().map(<$type>::from_be_bytes).map_err(|_| {
                     SerdeError::new(format!("{} bytes instead of {}", bytes.len(), size_of::<$type>()))
@@ -34,20 +43,23 @@ macro_rules! number_serde {
     };
 }
 number_serde!(/// `i16`, 2 bytes. Kafka: `ShortSerializer`.
-    I16Serde, i16);
+    I16Serde, i16, Plain);
 number_serde!(/// `i32`, 4 bytes. Kafka: `IntegerSerializer`.
-    I32Serde, i32);
+    I32Serde, i32, Plain);
 number_serde!(/// `i64`, 8 bytes. Kafka: `LongSerializer`.
-    I64Serde, i64);
+    I64Serde, i64, Plain);
 number_serde!(/// `f32`, IEEE 754, 4 bytes. Kafka: `FloatSerializer`.
-    F32Serde, f32);
+    F32Serde, f32, Readable, trace::f32_in_key);
 number_serde!(/// `f64`, IEEE 754, 8 bytes. Kafka: `DoubleSerializer`.
-    F64Serde, f64);
+    F64Serde, f64, Readable, trace::f64_in_key);
 
 /// Text as UTF-8. Kafka: `StringSerializer`; unlike Java, invalid UTF-8 is an error and not replaced.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StringSerde;
 impl Serde<String> for StringSerde {
+    fn assurance(&self) -> Assurance {
+        Assurance::Plain
+    }
     fn has_unique_encoding(&self) -> bool {
         true
     }
@@ -91,6 +103,9 @@ fn decode_utf8(bytes: &[u8]) -> Result<&str, SerdeError> {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BytesSerde;
 impl Serde<Vec<u8>> for BytesSerde {
+    fn assurance(&self) -> Assurance {
+        Assurance::Plain
+    }
     fn has_unique_encoding(&self) -> bool {
         true
     }
@@ -112,6 +127,9 @@ impl Serde<Vec<u8>> for BytesSerde {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UnitSerde;
 impl Serde<()> for UnitSerde {
+    fn assurance(&self) -> Assurance {
+        Assurance::Plain
+    }
     fn has_unique_encoding(&self) -> bool {
         true
     }

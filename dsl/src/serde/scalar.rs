@@ -1,5 +1,5 @@
 //! The default serde of the primitive types that have no named serde.
-use super::{Serde, SerdeError, text::quoted};
+use super::{Assurance, Serde, SerdeError, text::quoted};
 
 /// Writes a big-endian integer. `bool` is one byte, as with Kafka's `BooleanSerializer`, and `char` is its code point.
 pub(super) struct ScalarSerde;
@@ -9,6 +9,9 @@ pub(super) struct ScalarSerde;
 macro_rules! scalars {
     ($json:expr; $($type:ty => $wire:ty),+) => {$(
         impl Serde<$type> for ScalarSerde {
+            fn assurance(&self) -> Assurance {
+                Assurance::Plain
+            }
             fn has_unique_encoding(&self) -> bool {
                 true
             }

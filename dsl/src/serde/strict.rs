@@ -1,10 +1,13 @@
 //! A wrapper around a `serde` serializer. It sorts each `HashMap` and `HashSet`, so that equal keys have equal bytes.
 //! It also rejects NaN and infinity, which `serde_json` would write as `null`. Bit flags select these *rules*.
 //!
-//! All other values are serialized unchanged, because changing the bytes of a key would change its partition.
+//! All other values are serialized unchanged, because changing the bytes of a key would change its partition. The
+//! exceptions are the floats of a computed key. The wrapper also notes the shapes that it passes; see `trace.rs`.
 use std::any::type_name;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
+
+use super::trace;
 
 pub(super) const REJECT_NON_FINITE: u8 = 1;
 const SORT_HASHED: u8 = 2;
@@ -38,36 +41,48 @@ fn is_hash_collection<I>() -> bool {
     name.ends_with("HashMap") || name.ends_with("HashSet")
 }
 
+/// Notes the type of a map key. The optimizer removes the comparison.
+#[inline]
+fn note_key<K: ?Sized>() {
+    let name = type_name::<K>();
+    if !(name.ends_with("String") || name.ends_with("str")) {
+        trace::fragile_number();
+    }
+}
+
 fn sort_key<T: Serialize>(value: &T) -> Option<Vec<u8>> {
     serde_json::to_vec(&Strict::<_, SORT_HASHED>(value)).ok()
 }
 
 macro_rules! scalars {
-    ($($method:ident($($argument:ident: $type:ty),*) $(if $finite:expr)?;)*) => {$(
+    ($($method:ident($($argument:ident: $type:ty),*) $(=> $note:expr)?;)*) => {$(
         #[inline]
         fn $method(self, $($argument: $type),*) -> Result<S::Ok, S::Error> {
-            $(if R & REJECT_NON_FINITE != 0 && !$finite {
-                return Err(S::Error::custom(NOT_FINITE_ERROR));
-            })?
+            $($note;)?
             self.0.$method($($argument),*)
         }
     )*};
 }
 
-macro_rules! wrappers {
-    ($($method:ident($($argument:ident: $type:ty),*);)*) => {$(
+macro_rules! floats {
+    ($($method:ident($type:ty), $in_key:path;)*) => {$(
         #[inline]
-        fn $method<T: Serialize + ?Sized>(self, $($argument: $type,)* value: &T) -> Result<S::Ok, S::Error> {
-            self.0.$method($($argument,)* &Strict::<_, R>(value))
+        fn $method(self, value: $type) -> Result<S::Ok, S::Error> {
+            if R & REJECT_NON_FINITE != 0 && !value.is_finite() {
+                return Err(S::Error::custom(NOT_FINITE_ERROR));
+            }
+            self.0.$method(if R & SORT_HASHED == 0 { value } else { $in_key(value) })
         }
     )*};
 }
 
 macro_rules! compounds {
-    ($($method:ident($($argument:ident: $type:ty),*) -> $part:ident;)*) => {$(
+    ($($method:ident($($argument:ident: $type:ty),*) -> $part:ident $(=> $note:expr)?;)*) => {$(
         type $part = Strict<S::$part, R>;
         #[inline]
         fn $method(self, $($argument: $type),*) -> Result<Self::$part, S::Error> {
+            $($note;)?
+            trace::enter();
             self.0.$method($($argument),*).map(Strict)
         }
     )*};
@@ -86,37 +101,71 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
         serialize_i16(value: i16);
         serialize_i32(value: i32);
         serialize_i64(value: i64);
-        serialize_i128(value: i128);
+        serialize_i128(value: i128) => trace::fragile_number();
         serialize_u8(value: u8);
         serialize_u16(value: u16);
         serialize_u32(value: u32);
         serialize_u64(value: u64);
-        serialize_u128(value: u128);
-        serialize_f32(value: f32) if value.is_finite();
-        serialize_f64(value: f64) if value.is_finite();
+        serialize_u128(value: u128) => trace::fragile_number();
         serialize_char(value: char);
         serialize_str(value: &str);
         serialize_bytes(value: &[u8]);
-        serialize_none();
-        serialize_unit();
-        serialize_unit_struct(name: Name);
-        serialize_unit_variant(name: Name, index: u32, variant: Name);
+        serialize_none() => trace::null();
+        serialize_unit() => trace::null();
+        serialize_unit_struct(name: Name) => trace::null();
+        serialize_unit_variant(name: Name, index: u32, variant: Name) => trace::variant(index);
     }
-    wrappers! {
-        serialize_some();
-        serialize_newtype_struct(name: Name);
-        serialize_newtype_variant(name: Name, index: u32, variant: Name);
+    floats! {
+        serialize_f32(f32), trace::f32_in_key;
+        serialize_f64(f64), trace::f64_in_key;
     }
     compounds! {
         serialize_seq(length: Option<usize>) -> SerializeSeq;
         serialize_tuple(length: usize) -> SerializeTuple;
         serialize_tuple_struct(name: Name, length: usize) -> SerializeTupleStruct;
-        serialize_tuple_variant(name: Name, index: u32, variant: Name, length: usize) -> SerializeTupleVariant;
+        serialize_tuple_variant(name: Name, index: u32, variant: Name, length: usize) -> SerializeTupleVariant
+            => trace::variant(index);
         serialize_struct(name: Name, length: usize) -> SerializeStruct;
-        serialize_struct_variant(name: Name, index: u32, variant: Name, length: usize) -> SerializeStructVariant;
+        serialize_struct_variant(name: Name, index: u32, variant: Name, length: usize) -> SerializeStructVariant
+            => trace::variant(index);
+    }
+
+    #[inline]
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
+        trace::enter_some();
+        let result = self.0.serialize_some(&Strict::<_, R>(value));
+        trace::leave_some();
+        result
+    }
+
+    #[inline]
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<S::Ok, S::Error> {
+        self.0.serialize_newtype_struct(name, &Strict::<_, R>(value))
+    }
+
+    #[inline]
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        index: u32,
+        variant: Name,
+        value: &T,
+    ) -> Result<S::Ok, S::Error> {
+        trace::variant(index);
+        trace::enter();
+        let result = self
+            .0
+            .serialize_newtype_variant(name, index, variant, &Strict::<_, R>(value));
+        trace::leave();
+        result
     }
 
     fn serialize_map(self, length: Option<usize>) -> Result<Self::SerializeMap, S::Error> {
+        if length.is_none() {
+            trace::note(trace::RISKY);
+            trace::unordered();
+        }
+        trace::enter();
         Ok(Entries {
             map: self.0.serialize_map(length)?,
             is_flattened: length.is_none(),
@@ -126,12 +175,17 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
         let items = items.into_iter().map(Strict::<_, R>);
-        if R & SORT_HASHED == 0 || !is_hash_collection::<I>() {
-            return self.0.collect_seq(items);
-        }
-        let mut items: Vec<_> = items.collect();
-        items.sort_by_cached_key(|item| sort_key(&item.0));
-        self.0.collect_seq(items)
+        trace::enter();
+        let result = if R & SORT_HASHED == 0 || !is_hash_collection::<I>() {
+            self.0.collect_seq(items)
+        } else {
+            trace::unordered();
+            let mut items: Vec<_> = items.collect();
+            items.sort_by_cached_key(|item| sort_key(&item.0));
+            self.0.collect_seq(items)
+        };
+        trace::leave();
+        result
     }
 
     fn collect_map<K: Serialize, V: Serialize, I: IntoIterator<Item = (K, V)>>(
@@ -139,12 +193,20 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
         entries: I,
     ) -> Result<S::Ok, S::Error> {
         let entries = entries.into_iter().map(|(key, value)| (key, Strict::<_, R>(value)));
-        if R & SORT_HASHED == 0 || !is_hash_collection::<I>() {
-            return self.0.collect_map(entries);
+        trace::enter();
+        if entries.size_hint().1 != Some(0) {
+            note_key::<K>();
         }
-        let mut entries: Vec<_> = entries.collect();
-        entries.sort_by_cached_key(|(key, _)| sort_key(key));
-        self.0.collect_map(entries)
+        let result = if R & SORT_HASHED == 0 || !is_hash_collection::<I>() {
+            self.0.collect_map(entries)
+        } else {
+            trace::unordered();
+            let mut entries: Vec<_> = entries.collect();
+            entries.sort_by_cached_key(|(key, _)| sort_key(key));
+            self.0.collect_map(entries)
+        };
+        trace::leave();
+        result
     }
 
     fn collect_str<T: std::fmt::Display + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
@@ -165,8 +227,15 @@ macro_rules! parts {
             fn $method<T: Serialize + ?Sized>(&mut self, $($field: Name,)? value: &T) -> Result<(), S::Error> {
                 self.0.$method($($field,)? &Strict::<_, R>(value))
             }
+            $(#[inline]
+            fn skip_field(&mut self, $field: Name) -> Result<(), S::Error> {
+                let _ = $field;
+                trace::note(trace::RISKY);
+                Ok(())
+            })?
             #[inline]
             fn end(self) -> Result<S::Ok, S::Error> {
+                trace::leave();
                 self.0.end()
             }
         }
@@ -201,9 +270,11 @@ impl<S: ser::SerializeMap, const R: u8> ser::SerializeMap for Entries<S, R> {
             && type_name::<T>() == type_name::<&String>()
             && let Ok(serde_json::Value::String(key)) = serde_json::to_value(key)
             && self.previous_key.replace(key) > self.previous_key
+            && !trace::allows_unordered()
         {
             return Err(S::Error::custom(NOT_ORDERED_ERROR));
         }
+        note_key::<T>();
         self.map.serialize_key(key)
     }
 
@@ -212,6 +283,7 @@ impl<S: ser::SerializeMap, const R: u8> ser::SerializeMap for Entries<S, R> {
     }
 
     fn end(self) -> Result<S::Ok, S::Error> {
+        trace::leave();
         self.map.end()
     }
 }

@@ -1,5 +1,5 @@
 //! Windowed keys as Kafka Streams writes them to user topics.
-use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
+use super::{Assurance, IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
 use crate::window::{SharedWindows, Window, Windowed};
 
 /// A serde for keys with time windows. It writes the inner key, followed by the window start as 8 bytes. The window end
@@ -50,6 +50,9 @@ impl<K> TimeWindowedSerde<K> {
     }
 }
 impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
+    fn assurance(&self) -> Assurance {
+        self.inner.assurance()
+    }
     fn has_unique_encoding(&self) -> bool {
         self.inner.has_unique_encoding()
     }
@@ -121,6 +124,9 @@ impl<K> SessionWindowedSerde<K> {
     }
 }
 impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
+    fn assurance(&self) -> Assurance {
+        self.inner.assurance()
+    }
     fn has_unique_encoding(&self) -> bool {
         self.inner.has_unique_encoding()
     }

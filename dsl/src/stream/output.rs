@@ -53,6 +53,8 @@ pub(super) struct Output {
     /// Whether the partition is chosen by hashing the key bytes of the input record, instead of the bytes that this
     /// sink writes. Earlier releases partitioned in that way; see `topology/changes/input_partitioning.rs`.
     by_input_key: bool,
+    /// Whether the topology deserializes the records of the topic.
+    is_read_again: bool,
     /// The headers of requests, which would make the record a request for the next application.
     private_headers: Vec<&'static str>,
     key_buffer: RefCell<Vec<u8>>,
@@ -73,6 +75,7 @@ impl Output {
             has_topic_fn: shape.has_topic_fn,
             has_partitioner: shape.has_partitioner,
             by_input_key: by_input_key && !has_input_keys,
+            is_read_again: scope.writes_internal_topic,
             private_headers: private_headers.cloned().unwrap_or_default(),
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
@@ -179,7 +182,8 @@ impl Output {
         context: &SerdeContext<'_>,
         buffer: &mut Vec<u8>,
     ) -> Result<bool, Box<ProcessError>> {
-        cx.call(&self.name, || content.write(context, buffer))?
+        let context = context.read_again(self.is_read_again);
+        cx.call(&self.name, || content.write(&context, buffer))?
             .map_err(|error| ProcessError::caused(ProcessErrorKind::Serialization, &self.name, error))
     }
 

@@ -105,6 +105,7 @@ fn assemble(
                 .all(|store| store_users(&data.nodes, store).count() == 1),
             is_backfilling,
             sink: sink.and_then(|n| u32::try_from(n).ok()).map(SinkIndex),
+            writes_internal_topic: matches!(topic, Some(TopicRef::Internal(_))),
             sink_topic: topic.map(|topic| topic.full_name(&application_id).into()),
             by_input_key: &topology.by_input_key,
             repartition_topics: data.analysis.repartition_topics(),

@@ -3,7 +3,7 @@ use std::{any::Any, cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
 
 use crate::{
     engine::{OffsetReset, ProcessorWrapper},
-    serde::{DefaultSerde, SharedSerde},
+    serde::{CheckedSerde, Checks, DefaultSerde, SharedSerde},
 };
 
 use super::{
@@ -192,7 +192,7 @@ impl Builder {
         self.serdes.get()
     }
     /// Returns the given, inherited or default serde. A later call may still register the default; if none does,
-    /// `build` reports the operator and type.
+    /// `build` reports the operator and type. In an exact topology, the serde checks that it can read what it stores.
     #[track_caller]
     pub(crate) fn resolve_serde<T: 'static>(
         &mut self,
@@ -200,9 +200,22 @@ impl Builder {
         given: Option<&SharedSerde<T>>,
         inherited: Option<&SharedSerde<T>>,
     ) -> SharedSerde<T> {
-        match given.or(inherited) {
+        self.resolve_serde_checked_if(self.event_time.exact, name, given.or(inherited))
+    }
+    #[track_caller]
+    pub(crate) fn resolve_serde_checked_if<T: 'static>(
+        &mut self,
+        is_checked: bool,
+        name: &Arc<str>,
+        known: Option<&SharedSerde<T>>,
+    ) -> SharedSerde<T> {
+        let serde = match known {
             Some(known) => known.clone(),
-            None => self.serdes.get_or_defer(name),
+            None => self.serdes.get_or_defer(name, is_checked),
+        };
+        match is_checked {
+            true => CheckedSerde::around(serde, Checks::new(true)),
+            false => serde,
         }
     }
     /// Writes the logical graph and checks every rule.

@@ -3,12 +3,12 @@ use std::{
     any::{Any, TypeId, type_name},
     collections::HashMap,
     rc::Rc,
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use super::{CallSite, Violation, ViolationKind};
 use crate::serde::{
-    DefaultSerde, OptionSerde, Serde, SerdeContext, SerdeError, SharedSerde, find_default_serde, find_scalar_serde,
+    CheckedSerde, Checks, DefaultSerde, OptionSerde, SharedSerde, find_default_serde, find_scalar_serde,
 };
 
 /// A `SharedSerde<T>`. Lookups do not know `T`, so that an application does not compile them for each of its types.
@@ -70,11 +70,11 @@ impl Serdes {
     /// Returns the serde, or a placeholder that is resolved at build time, because a later call may still register the
     /// type.
     #[track_caller]
-    pub(super) fn get_or_defer<T: 'static>(&mut self, name: &Arc<str>) -> SharedSerde<T> {
+    pub(super) fn get_or_defer<T: 'static>(&mut self, name: &Arc<str>, is_checked: bool) -> SharedSerde<T> {
         if let Some(known) = self.get::<T>() {
             return known;
         }
-        let deferred = Arc::new(DeferredSerde::<T>(OnceLock::new()));
+        let deferred = Arc::new(CheckedSerde::<T>::placeholder(Checks::new(is_checked)));
         self.defer(name, type_name::<T>(), TypeId::of::<T>(), deferred.clone());
         deferred
     }
@@ -137,72 +137,17 @@ fn without_modules(type_name: &str) -> String {
     parts.filter_map(|part| part.rsplit("::").next()).collect()
 }
 
-/// A placeholder for a serde that is resolved when the topology is built.
-struct DeferredSerde<T>(OnceLock<SharedSerde<T>>);
-impl<T: 'static> DeferredSerde<T> {
-    fn resolved(&self) -> Result<&SharedSerde<T>, SerdeError> {
-        let missing_error = || SerdeError::new(format!("no serde for `{}`", type_name::<T>()));
-        self.0.get().ok_or_else(missing_error)
-    }
-}
+/// A serde that is resolved when the topology is built.
 trait Placeholder {
     /// Makes the placeholder use `serde`. Returns false if that is not the `SharedSerde` of its type.
     fn resolve(&self, serde: &dyn Any) -> bool;
 }
-impl<T: 'static> Placeholder for DeferredSerde<T> {
+impl<T: 'static> Placeholder for CheckedSerde<T> {
     fn resolve(&self, serde: &dyn Any) -> bool {
         let Some(serde) = serde.downcast_ref::<SharedSerde<T>>() else {
             return false;
         };
-        self.0.get_or_init(|| serde.clone());
+        self.fill(serde.clone());
         true
-    }
-}
-impl<T: 'static> Serde<T> for DeferredSerde<T> {
-    fn has_unique_encoding(&self) -> bool {
-        self.resolved().is_ok_and(|serde| serde.has_unique_encoding())
-    }
-    fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.resolved()?.serialize_key(key, out)
-    }
-    fn reads_keys_of(&self, topic: &str) {
-        if let Ok(serde) = self.resolved() {
-            serde.reads_keys_of(topic);
-        }
-    }
-    fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.resolved()?.serialize(value, out)
-    }
-    fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
-        self.resolved()?.deserialize(bytes)
-    }
-    fn deserialize_into(&self, bytes: &[u8], value: &mut T) -> Result<(), SerdeError> {
-        self.resolved()?.deserialize_into(bytes, value)
-    }
-    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.resolved()?.serialize_at(value, context, out)
-    }
-    fn deserialize_at(
-        &self,
-        bytes: &[u8],
-        context: &SerdeContext<'_>,
-        value: &mut Option<T>,
-    ) -> Result<(), SerdeError> {
-        self.resolved()?.deserialize_at(bytes, context, value)
-    }
-    fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
-        self.resolved()?.parse_text(text)
-    }
-    fn to_json(&self, value: &T) -> Option<String> {
-        self.resolved().ok()?.to_json(value)
-    }
-    fn is_null(&self, value: &T) -> bool {
-        self.resolved().is_ok_and(|serde| serde.is_null(value))
-    }
-    fn null(&self) -> Option<T> {
-        self.resolved().ok()?.null()
-    }
-    fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        self.resolved().ok()?.partition_bytes(bytes)
     }
 }

@@ -15,4 +15,5 @@ mod requests;
 mod retractions;
 mod sequential;
 mod skipped_rows;
+mod values;
 mod waits;

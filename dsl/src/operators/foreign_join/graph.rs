@@ -29,7 +29,7 @@ use super::{
     recheck::SubscriptionSink,
     resolve::{Joiner, Resolve},
     respond::{RespondToForeignUpdate, RespondToSubscription, StoreSubscription},
-    subscribe::{Extractor, ReferenceSerde, Subscribe},
+    subscribe::{Extractor, ReferenceSerde, Subscribe, normalizing},
     wire::{PrimaryKeySerde, Subscription, SubscriptionResponse, SubscriptionResponseSerde, SubscriptionSerde, shared},
 };
 
@@ -593,13 +593,19 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         ),
     ) -> Option<JoinParts<K, V, KO, VO, VR>> {
         let node = names.result.clone();
+        let foreign_key = builder.resolve_serde(&node, None, other.key_serde.as_ref());
+        let extractor = match builder.event_time.exact {
+            true => normalizing(extractor, foreign_key.clone()),
+            false => extractor,
+        };
         Some(JoinParts {
             names,
             is_left_join,
             key: builder.resolve_serde(&node, None, self.key_serde.as_ref()),
             reuse_key_bytes: self.key_serde.is_some(),
-            value: builder.resolve_serde(&node, None, self.value_serde.as_ref()),
-            foreign_key: builder.resolve_serde(&node, None, other.key_serde.as_ref()),
+            // The join only hashes these values.
+            value: builder.resolve_serde_checked_if(false, &node, self.value_serde.as_ref()),
+            foreign_key,
             foreign_value: builder.resolve_serde(&node, None, other.value_serde.as_ref()),
             primary: self.view.view()?,
             foreign: other.view.view()?,

@@ -8,7 +8,7 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{BoxError, Change, Children, DropReason, ProcessError, ProcessResult, Record, TableReceiver, TaskContext},
-    serde::{Serde, SerdeError, SharedSerde, framing::Malformed, write_key},
+    serde::{Serde, SerdeError, SharedSerde, framing::Malformed, normalized, write_key},
     table::{
         emitted::{Emitted, old_and_new},
         faults,
@@ -26,6 +26,14 @@ use super::{
 
 /// Extracts the foreign key of a row, if it has one.
 pub(super) type Extractor<K, V, KO> = Arc<dyn Fn(&K, &V) -> Result<Option<KO>, BoxError> + Send + Sync>;
+
+/// Makes equal foreign keys one key, like all that an exact topology computes.
+pub(super) fn normalizing<K: 'static, V: 'static, KO: 'static>(
+    extract: Extractor<K, V, KO>,
+    serde: SharedSerde<KO>,
+) -> Extractor<K, V, KO> {
+    Arc::new(move |key, value| Ok(extract(key, value)?.map(|found| normalized(&*serde, &found).unwrap_or(found))))
+}
 
 pub(super) struct Subscribe<K, V, KO> {
     pub(super) node: Arc<str>,

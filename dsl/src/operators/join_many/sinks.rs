@@ -19,7 +19,7 @@ use crate::{
         CollectorError, HandlerState, NodeScope, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult,
         Receiver, Record, SinkTopic, TaskContext, murmur2, partition_of_hash,
     },
-    serde::{SerdeContext, SharedSerde, write_at, write_key},
+    serde::{NormalizedKeys, SerdeContext, SharedSerde, write_at, write_key},
     table::faults,
 };
 
@@ -175,6 +175,7 @@ impl<KT> KeySink<KT> {
 
     fn send_key(&self, cx: &TaskContext, id: PartId, key: &KT, timestamp: i64) -> ProcessResult {
         let (node, mut bytes) = (&self.topic.node, Vec::new());
+        let _keys = NormalizedKeys::when(cx.exact_rules.is_exact);
         let has_key = cx.call(node, || write_key(&*self.key, key, &mut bytes))?;
         let part = match has_key.map_err(|e| faults::write("key", node, e))? {
             true => Part::Key(&bytes),

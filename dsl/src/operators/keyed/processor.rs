@@ -7,7 +7,7 @@ use super::context::{KeyedContext, KeyedEvent, PendingEffects};
 use crate::{
     engine::{BoxError, DropReason, ProcessError, ProcessResult, Record, TaskContext, deadlines::Expiry},
     processor::{ForwardError, Processor, ProcessorContext, Timer},
-    serde::{write, write_key},
+    serde::{ReadBack, write, write_key},
     store::{Handle, StoreAccess, StoreSerdes},
     table::{encode, faults},
 };
@@ -23,6 +23,8 @@ struct States<K, S> {
     ttl: Option<Rc<Expiry>>,
     /// The serialized default state, which is never stored. `None` if it is null or cannot be serialized.
     default: Option<Vec<u8>>,
+    /// Whether the default state cannot be read back. That does no harm, because it has no row.
+    is_default_rejected: bool,
     key: Vec<u8>,
     old_timestamp: Option<i64>,
     old: Vec<u8>,
@@ -38,6 +40,9 @@ impl<K: 'static, S: Default + 'static> Handle for States<K, S> {
         let rows = access.context.state().key_value(&access.name);
         let (serdes, rows) = serdes.zip(rows).ok_or("it does not hold the state of this operator")?;
         let mut bytes = Vec::new();
+        let _always = ReadBack::All.enter();
+        let is_default_rejected = write(&*serdes.value, &S::default(), &mut bytes).is_err();
+        let _never_stored = ReadBack::Nothing.enter();
         let has_bytes = match write(&*serdes.value, &S::default(), &mut bytes) {
             Err(error) if error.is_unavailable() => return Err(error.to_string()),
             written => written.unwrap_or(false),
@@ -48,6 +53,7 @@ impl<K: 'static, S: Default + 'static> Handle for States<K, S> {
             serdes: serdes.clone(),
             ttl: access.context.expiry(&access.name),
             default: has_bytes.then_some(bytes),
+            is_default_rejected,
             key: Vec::new(),
             old_timestamp: None,
             old: Vec::new(),
@@ -75,8 +81,10 @@ impl<K, S: Default> States<K, S> {
 
     fn save(&mut self, cx: &TaskContext, state: &S, is_record: bool) -> ProcessResult {
         let name = &self.name;
-        let has_bytes =
-            write(&*self.serdes.value, state, &mut self.new).map_err(|e| faults::write("state", name, e))?;
+        let has_bytes = match write(&*self.serdes.value, state, &mut self.new) {
+            Err(_) if self.is_default_rejected && self.default.as_ref() == Some(&self.new) => true,
+            written => written.map_err(|e| faults::write("state", name, e))?,
+        };
         let new = Some(self.new.as_slice()).filter(|new| has_bytes && self.default.as_deref() != Some(*new));
         let now = self.ttl.as_ref().map_or(cx.current_time(), |ttl| ttl.row_time(cx));
         // A record updates the row's timestamp even without a TTL, because a later deployment may add a TTL.

@@ -5,7 +5,7 @@
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use super::{
-    arrival::Arrival,
+    arrival::{Arrival, digest},
     format::{Address, Reply, ReplyState, Ticket, request_id, trace_of},
     hop::error_reply,
     nodes::{Failure, own_store, store_error},
@@ -23,7 +23,7 @@ use crate::{
         requests::{Progress, ticket_of, with_ticket},
         warnings::Throttle,
     },
-    serde::{SharedSerde, framing::put_field, write_key},
+    serde::{SharedSerde, framing::put_field, with_sorted_sets, write_key},
     store::KeyValueStore,
     stream::factory,
 };
@@ -49,6 +49,7 @@ enum Admission {
 struct AdmitRequest<K, V> {
     name: Arc<str>,
     key: SharedSerde<K>,
+    value: SharedSerde<V>,
     /// Maps a request ID and a record key to the request's token.
     tokens: KeyValueStore<Vec<u8>, Vec<u8>>,
     /// Set if IDs expire by arrival time.
@@ -60,6 +61,7 @@ struct AdmitRequest<K, V> {
 
 pub(super) fn admit<K: 'static, V: 'static>(
     key: SharedSerde<K>,
+    value: SharedSerde<V>,
     retries: Arc<str>,
     by_arrival: bool,
 ) -> Arc<dyn NodeFactory> {
@@ -68,6 +70,7 @@ pub(super) fn admit<K: 'static, V: 'static>(
         Ok(port(AdmitRequest::<K, V> {
             name: scope.name().clone(),
             key: key.clone(),
+            value: value.clone(),
             tokens,
             expiry,
             warning: RefCell::default(),
@@ -107,11 +110,13 @@ impl<K, V> AdmitRequest<K, V> {
             digest: None,
         };
         let arrival = Arrival::take_from(record.headers).unwrap_or(plain);
+        // Unlike the digest of the bytes, this one depends on the version of the type, so it cannot replace the other.
+        let sorted_digest = || Some(digest(Some(&with_sorted_sets(&*self.value, record.value)?), true));
+        let sorted_digest = cx.call(&self.name, || arrival.digest.and_then(|_| sorted_digest()))?;
         let is_changed = |token: &[u8]| {
-            FirstAttempt::of(token)
-                .digest
-                .zip(arrival.digest)
-                .is_some_and(|(a, b)| a != b)
+            let first = FirstAttempt::of(token);
+            first.digest.zip(arrival.digest).is_some_and(|(a, b)| a != b)
+                && (sorted_digest.is_none() || sorted_digest != first.sorted_digest)
         };
         let is_dead_letter = |token: &[u8]| {
             ticket_of(record.headers).is_some_and(|bytes| Ticket::decode(&bytes).is_ok_and(|own| own.token == token))
@@ -128,6 +133,7 @@ impl<K, V> AdmitRequest<K, V> {
         };
         let attempt = FirstAttempt {
             digest: arrival.digest,
+            sorted_digest,
             arrival: self.expiry.is_some().then_some(arrival.time),
         };
         let token = attempt.token(id, cx.partition(), cx.offset(), record.timestamp);

@@ -45,7 +45,7 @@ pub(super) fn digest(value: Option<&[u8]>, is_json: bool) -> u64 {
     match is_json.then(|| serde_json::from_slice::<Value>(bytes)) {
         Some(Ok(mut json)) => {
             normalize(&mut json);
-            fnv::hash64(&json.to_string())
+            fnv::extend(fnv::EMPTY, serde_json::to_vec(&json).unwrap_or_default())
         }
         _ => fnv::extend(fnv::EMPTY, bytes.iter().copied()),
     }

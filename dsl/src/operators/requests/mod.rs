@@ -244,7 +244,12 @@ fn write_requests<K: 'static, V: 'static>(
         .request_plan
         .broker_time_topics
         .extend(by_arrival.then(|| checks.topic.clone()));
-    let admit = admit::admit::<K, V>(checks.key.clone(), source.retries.clone(), by_arrival);
+    let admit = admit::admit(
+        checks.key.clone(),
+        checks.value.clone(),
+        source.retries.clone(),
+        by_arrival,
+    );
     writer.add_processor(&source.admit, parents, Operator::admit_requests(), admit);
     let retries = pass_through::<Vec<u8>, ReplyState>();
     writer.add_processor(

@@ -4,7 +4,7 @@
 //! not it reaches its store through a repartition topic, even if an instance of an earlier release writes that topic.
 //!
 //! ```text
-//! ID, zeros up to a multiple of 4 | digest(8) | flags(4) | offset(8) | time(8) | salt(4)
+//! ID, zeros up to a multiple of 4 | optional sorted digest(8) | digest(8) | flags(4) | offset(8) | time(8) | salt(4)
 //! ID | partition(8) | offset(8) | time(8)                                                  (unsalted, up to 6b86b4da)
 //! ```
 use crate::{
@@ -16,12 +16,15 @@ use crate::{
 const SALTED: u32 = 1;
 const HAS_DIGEST: u32 = 2;
 const HAS_ARRIVAL: u32 = 4;
+const HAS_SORTED_DIGEST: u32 = 8;
 
 /// What a token says about the first attempt.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FirstAttempt {
     /// The digest of the value. Without it, a retry may have any value.
     pub(super) digest: Option<u64>,
+    /// The digest of the deserialized value with its sets sorted, if it has a collection without a fixed order.
+    pub(super) sorted_digest: Option<u64>,
     /// The time at which the broker received it.
     pub(super) arrival: Option<i64>,
 }
@@ -29,11 +32,13 @@ pub(super) struct FirstAttempt {
 impl FirstAttempt {
     pub(super) fn of(token: &[u8]) -> Self {
         let read = || {
-            let mut tail = Reader(token.last_chunk::<32>()?);
+            let (head, tail) = token.split_last_chunk::<32>()?;
+            let (sorted_digest, mut tail) = (head.last_chunk().copied().map(u64::from_be_bytes), Reader(tail));
             let (digest, flags) = (tail.long().ok()?, u32::from_be_bytes(tail.array().ok()?));
             let (_offset, time) = (tail.long(), tail.long().ok()?);
             Some(Self {
                 digest: (flags & HAS_DIGEST != 0).then_some(digest.cast_unsigned()),
+                sorted_digest: sorted_digest.filter(|_| flags & HAS_SORTED_DIGEST != 0),
                 arrival: (flags & HAS_ARRIVAL != 0).then_some(time),
             })
         };
@@ -42,9 +47,11 @@ impl FirstAttempt {
 
     pub(super) fn token(self, id: &[u8], partition: i32, offset: i64, timestamp: i64) -> Vec<u8> {
         let flags = SALTED | self.digest.map_or(0, |_| HAS_DIGEST) | self.arrival.map_or(0, |_| HAS_ARRIVAL);
-        let mut token = Vec::with_capacity(id.len() + 36);
+        let flags = flags | self.sorted_digest.map_or(0, |_| HAS_SORTED_DIGEST);
+        let mut token = Vec::with_capacity(id.len() + 44);
         token.extend_from_slice(id);
         token.resize(id.len().next_multiple_of(4), 0);
+        token.extend(self.sorted_digest.into_iter().flat_map(u64::to_be_bytes));
         token.extend(self.digest.unwrap_or(0).to_be_bytes());
         token.extend(flags.to_be_bytes());
         token.extend(offset.to_be_bytes());

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     operators::{FeatureError, Numeric, number::sealed::Number},
     serde::{
-        DefaultSerde,
+        CheckedSerde, Checks, DefaultSerde, NormalizedKeys, SharedSerde,
         framing::{SequenceSerde, put_field},
         write, write_key,
     },
@@ -114,6 +114,8 @@ pub struct Rolling<V> {
     pub(super) emit_predicate: Option<Predicate<V>>,
     /// The options of the current [`FeatureScope`](super::FeatureScope).
     pub(super) frame: Frame,
+    /// The settings of the features' serdes, which exist before it is known whether the topology is exact.
+    pub(super) checks: Vec<Arc<Checks>>,
 }
 
 impl<V: 'static> Rolling<V> {
@@ -133,6 +135,7 @@ impl<V: 'static> Rolling<V> {
             extractors: Vec::new(),
             emit_predicate: None,
             frame: Frame::default(),
+            checks: Vec::new(),
         }
     }
 
@@ -321,7 +324,7 @@ impl<V: 'static> Rolling<V> {
         horizons: [Duration; H],
         value: impl Fn(&V) -> D + Send + Sync + 'static,
     ) -> [Feature<Vec<D>>; H] {
-        let (serde, too_long) = (D::default_serde(), FeatureError::TooLong(name.into()));
+        let (serde, too_long) = (self.stored_serde::<D>(), FeatureError::TooLong(name.into()));
         let of_element = serde.clone();
         let kind = Kind::Last(Arc::new(List {
             length: n,
@@ -364,8 +367,10 @@ impl<V: 'static> Rolling<V> {
         value: impl Fn(&V) -> D + Send + Sync + 'static,
     ) -> [Feature<i64>; H] {
         let (serde, too_long) = (D::default_serde(), FeatureError::TooLong(name.into()));
+        let checks = self.new_checks();
         self.add(name, Kind::Distinct, Cell::Int(0), horizons, move |record, out| {
-            let is_present = write_key(&*serde, &value(record), out).map_err(RollingError::Unwritable)?;
+            let (value, _keys) = (value(record), NormalizedKeys::when(checks.is_exact()));
+            let is_present = write_key(&*serde, &value, out).map_err(RollingError::Unwritable)?;
             match out.len() {
                 ..=MAX_VALUE_BYTES => Ok(is_present),
                 _ => Err(RollingError::Rejected(too_long.clone())),
@@ -382,7 +387,7 @@ impl<V: 'static> Rolling<V> {
         lift: impl Fn(&V) -> A + Send + Sync + 'static,
         merge: impl Fn(A, &A) -> A + Send + Sync + 'static,
     ) -> [Feature<Option<A>>; H] {
-        let serde = A::default_serde();
+        let serde = self.stored_serde::<A>();
         let kind = Kind::Fold(Arc::new(Fold {
             serde: serde.clone(),
             merge,
@@ -393,6 +398,20 @@ impl<V: 'static> Rolling<V> {
             put_field(Some(&bytes), out);
             Ok(is_present)
         })
+    }
+
+    fn new_checks(&mut self) -> Arc<Checks> {
+        let checks = Checks::new(false);
+        self.checks.push(checks.clone());
+        checks
+    }
+
+    fn stored_serde<T: DefaultSerde>(&mut self) -> SharedSerde<T> {
+        CheckedSerde::around(T::default_serde(), self.new_checks())
+    }
+
+    pub(crate) fn set_exact(&self, is_exact: bool) {
+        self.checks.iter().for_each(|checks| checks.set_exact(is_exact));
     }
 
     fn numeric<N: Numeric, T, const H: usize>(

@@ -87,7 +87,13 @@ impl<V: 'static> Rolling<V> {
         name: Arc<str>,
         other: Rolling<U>,
     ) -> KStream<K, Event<V>> {
-        let Rolling { plan, extractors, .. } = other;
+        let Rolling {
+            plan,
+            extractors,
+            checks,
+            ..
+        } = other;
+        self.checks.extend(checks);
         let (first_input, first_feature) = (self.plan.inputs.len(), self.plan.features().count());
         for input in plan.inputs {
             self.plan.inputs.push(Input {

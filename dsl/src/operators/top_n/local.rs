@@ -23,7 +23,7 @@ use crate::{
         TableReceiver, TaskContext, backfill::TableRole, factory::factory, mutants::is_injected, table_port,
     },
     operators::{FeatureError, number::sealed::Number},
-    serde::{SharedSerde, write_key},
+    serde::{NormalizedKeys, SharedSerde, write_key},
     table::{encode, faults, getter},
 };
 
@@ -213,7 +213,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
             let error = FeatureError::NotFinite(ranking.name.clone());
             ProcessError::caused(ProcessErrorKind::InvalidArgument, &self.node, error)
         })?;
-        let mut bytes = Vec::new();
+        let (_keys, mut bytes) = (NormalizedKeys::when(cx.exact_rules.is_exact), Vec::new());
         let has_group =
             write_key(&*ranking.group, &group, &mut bytes).map_err(|e| faults::write("group", &self.node, e))?;
         Ok(has_group.then(|| GroupRank::new(&bytes, &score, key)))

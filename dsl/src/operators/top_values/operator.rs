@@ -22,6 +22,7 @@ use crate::{
         top_n::{rank::reposition, resize::Resize},
     },
     serde::{
+        NormalizedKeys,
         framing::{Reader, put_field},
         write_key,
     },
@@ -124,6 +125,7 @@ impl<K: 'static, V: 'static, I: 'static, N: Numeric> TopValues<K, V, I, N> {
     fn weigh(&self, cx: &TaskContext, value: &V, bytes: &mut Vec<u8>) -> Result<Option<Number>> {
         let (node, definition) = (&self.lists.node, &*self.definition);
         let (item, weight) = cx.call(node, || (definition.weigh)(value))?;
+        let _keys = NormalizedKeys::when(cx.exact_rules.is_exact);
         let has_item = write_key(&*definition.item, &item, bytes).map_err(|e| faults::write("value", node, e))?;
         match weight.number().filter(|_| has_item) {
             Some(Number::Float(x)) if !x.is_finite() => Err(self.invalid(FeatureError::NotFinite)),
