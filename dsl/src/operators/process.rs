@@ -336,7 +336,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub(super) fn processor_input(&self, name: &Arc<str>, processing: &Processing) -> Self {
         match processing.stores.is_empty() && processing.timers.is_none() {
             true => self.clone(),
-            false => self.exact_input(name, None, None),
+            false => self.exact_input(name),
         }
     }
 

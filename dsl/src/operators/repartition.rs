@@ -2,15 +2,15 @@
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{Children, DropReason, ProcessResult, Receiver, Record, TaskContext, port},
+    engine::{Children, DropReason, NodeFactory, ProcessResult, Receiver, Record, TaskContext, port},
     serde::{CheckedSerde, SharedSerde},
     stream::{
-        KStream, Partitioner, Repartitioned, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory,
-        source_factory_without_key_bytes,
+        KStream, Partitioner, Relay, Repartitioned, SinkOptions, TimestampExtractor, factory, sink_factory,
+        source_factory, source_factory_without_key_bytes,
     },
     topology::{
-        Builder, GraphNode, InternalTopic, MergeRepartition, Operator, RepartitionRole, SinkTarget, Step, TopicKind,
-        TopologyWriter, is_always_null,
+        Builder, GraphId, GraphNode, InternalTopic, MergeRepartition, Operator, RepartitionRole, SinkTarget, Step,
+        TopicKind, TopologyWriter, is_always_null,
     },
 };
 
@@ -284,6 +284,34 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
     }
 }
 
+/// Adds the repartition topic before the sink `name` of an exact topology, and returns the node of its source. It has the
+/// names of an [`added_repartition`], whose `filter` passes every record.
+#[track_caller]
+pub(super) fn output_repartition(
+    builder: &mut Builder,
+    (name, parent): (&str, GraphId),
+    filter: Arc<dyn NodeFactory>,
+    relay: Relay,
+) -> GraphId {
+    let counter = builder.counter;
+    let names = Names::new(builder, &format!("{name}-by-key"));
+    builder.counter = counter;
+    let (source, topic) = (names.source.clone(), InternalTopic::repartition(&names.topic, None));
+    let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+        writer.added_sources.push(names.source.clone());
+        writer.add_processor(&names.filter, parents, Operator::map(), filter.clone());
+        let (target, filter) = (SinkTarget::Internal(topic.clone()), std::slice::from_ref(&names.filter));
+        writer.add_sink(&names.sink, target, filter, Operator::map(), relay.first_sink.clone());
+        writer.add_reader(
+            &names.source,
+            topic.clone(),
+            TopicKind::Repartition,
+            relay.source.clone(),
+        );
+    };
+    builder.add(&[parent], source, Step::ChangesValues, write)
+}
+
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Whether records with equal keys can be in different tasks. `repartition_required` stays set after an
     /// [`added_repartition`], so that later operators keep their topics and generated names. The key serde tells the two
@@ -294,21 +322,16 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 
     /// Returns the input of the operator `name`, which only an exact topology repartitions after a key change.
     #[track_caller]
-    pub(super) fn exact_input(
-        &self,
-        name: &Arc<str>,
-        key: Option<&SharedSerde<K>>,
-        value: Option<&SharedSerde<V>>,
-    ) -> Self {
+    pub(super) fn exact_input(&self, name: &Arc<str>) -> Self {
         let mut builder = self.builder.borrow_mut();
         if !builder.event_time.exact || !self.is_scattered() {
             return self.clone();
         }
-        let key = builder.resolve_serde(name, key, None);
+        let key = builder.resolve_serde(name, None, None);
         if is_always_null(&key) {
             return self.clone();
         }
-        let value = builder.resolve_serde(name, value, self.value_serde.as_ref());
+        let value = builder.resolve_serde(name, None, self.value_serde.as_ref());
         let topic = format!("{name}-by-key");
         let add_topic = added_repartition(&mut builder, &topic, key.clone(), value);
         let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {

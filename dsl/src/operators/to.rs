@@ -3,15 +3,17 @@ use std::sync::Arc;
 
 use crate::{
     engine::BoxError,
-    stream::{KStream, Outgoing, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pair},
-    topology::{Operator, SinkTarget, Step, TopologyWriter},
+    stream::{KStream, Outgoing, Produced, Relay, SinkOptions, TopicFn, sink_factory, topic_of_pair},
+    topology::{Operator, SinkTarget, Step, TopologyWriter, is_always_null},
 };
+
+use super::{merge::pass_through, repartition::output_repartition};
 
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Writes the records to a topic: `to("topic")`, or with options `Produced::topic(..)`.
     ///
     /// If the key may have changed, an [exact](crate::stream::StreamsBuilder::exact) topology first repartitions the
-    /// records with the same serdes, so that those of one key stay in order.
+    /// serialized records, so that those of one key stay in order.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -108,8 +110,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .as_ref()
             .filter(|_| !(is_internal && builder.event_time.exact));
         let value = builder.resolve_serde(&name, produced.value.as_ref(), inherited);
-        drop(builder);
-        let input = self.exact_input(&name, Some(&key), Some(&value));
+        let is_relayed = builder.event_time.exact && self.is_scattered() && !is_always_null(&key);
         let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
         let target = match (&topic_fn, &*produced.topic) {
             (None, _) => SinkTarget::Topic(produced.topic.clone()),
@@ -125,8 +126,17 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             topic_fn,
             partitioner: produced.partitioner,
         };
-        let factory = sink_factory(options);
-        let is_rekeyed = input.is_scattered();
+        let (parent, factory) = if is_relayed {
+            let relay = Relay::of(&name, options);
+            let (sink, filter) = (relay.second_sink.clone(), pass_through::<K, V>());
+            (
+                output_repartition(&mut builder, (&name, self.node), filter, relay),
+                sink,
+            )
+        } else {
+            (self.node, sink_factory(options))
+        };
+        let is_rekeyed = self.is_scattered() && !is_relayed;
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_sink(name, target.clone(), parents, operator.clone(), factory.clone());
             if is_internal && !writer.event_time.exact {
@@ -136,6 +146,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 writer.rekeyed_outputs.insert(topic.clone());
             }
         };
-        self.builder.borrow_mut().add(&[input.node], name, Step::Other, write);
+        builder.add(&[parent], name, Step::Other, write);
     }
 }

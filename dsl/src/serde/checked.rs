@@ -174,7 +174,7 @@ impl<T: 'static> CheckedSerde<T> {
     pub(crate) fn around(serde: SharedSerde<T>, checks: Arc<Checks>) -> SharedSerde<T> {
         match serde.assurance() {
             Assurance::None => Self::shared(serde, checks, false),
-            Assurance::Readable | Assurance::Plain => serde,
+            _ => serde,
         }
     }
 
@@ -184,7 +184,7 @@ impl<T: 'static> CheckedSerde<T> {
     pub(crate) fn for_computed_keys(serde: SharedSerde<T>) -> SharedSerde<T> {
         match serde.assurance() {
             Assurance::Plain => serde,
-            Assurance::None | Assurance::Readable => Self::shared(serde, Checks::new(false), true),
+            _ => Self::shared(serde, Checks::new(false), true),
         }
     }
 
@@ -291,6 +291,6 @@ impl<T: 'static> Serde<T> for CheckedSerde<T> {
         self.is_internal
     }
     fn assurance(&self) -> Assurance {
-        Assurance::Readable
+        Assurance::Checked.max(self.serde.get().map_or(Assurance::None, Serde::assurance))
     }
 }

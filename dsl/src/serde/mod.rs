@@ -393,12 +393,14 @@ pub trait Serde<T>: Send + Sync {
 
 /// What is known about the bytes that a serde writes. Not a stable interface.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assurance {
     None,
-    /// It reads back what it writes, or it checks that.
-    Readable,
-    /// It reads back what it writes, and has no floats.
+    /// It checks that it can read what it stores.
+    Checked,
+    /// It reads back what it writes, and writes the same for every topic.
+    Float,
+    /// Like `Float`, and equal values have equal bytes.
     Plain,
 }
 

@@ -8,10 +8,11 @@ use std::{
 
 use millstream_state::Headers;
 
+use super::relay::Destination;
 use crate::{
     engine::{
         BoxError, CollectorError, DropReason, HandlerState, NodeScope, OutgoingRecord, ProcessError, ProcessErrorKind,
-        ProcessResult, SinkIndex, SinkTopic, TaskContext,
+        ProcessResult, RawRecord, SinkIndex, SinkTopic, TaskContext,
     },
     serde::{SerdeContext, SerdeError},
 };
@@ -41,20 +42,22 @@ pub(super) struct Shape {
 }
 
 pub(super) struct Output {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     index: Option<SinkIndex>,
     /// The name of a fixed topic as the topology gives it, for the partitioner and for errors.
     given_topic: Arc<str>,
     /// The full name of a fixed topic.
     topic: Arc<str>,
     reuse_key_bytes: bool,
-    has_topic_fn: bool,
+    pub(super) has_topic_fn: bool,
     has_partitioner: bool,
     /// Whether the partition is chosen by hashing the key bytes of the input record, instead of the bytes that this
     /// sink writes. Earlier releases partitioned in that way; see `topology/changes/input_partitioning.rs`.
     by_input_key: bool,
     /// Whether the topology deserializes the records of the topic.
     is_read_again: bool,
+    /// Whether records go to a repartition topic first, with their destination in a header.
+    names_destination: bool,
     /// The headers of requests, which would make the record a request for the next application.
     private_headers: Vec<&'static str>,
     key_buffer: RefCell<Vec<u8>>,
@@ -76,6 +79,7 @@ impl Output {
             has_partitioner: shape.has_partitioner,
             by_input_key: by_input_key && !has_input_keys,
             is_read_again: scope.writes_internal_topic,
+            names_destination: false,
             private_headers: private_headers.cloned().unwrap_or_default(),
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
@@ -119,21 +123,7 @@ impl Output {
                 Err(error) => return self.serialization_failed(cx, "value", error, timestamp, headers),
             },
         };
-        let (topic, name) = match (&dynamic_topic, self.index) {
-            (Some(topic), _) if topic.is_empty() => {
-                let message = "the topic that was chosen for the record has no name";
-                return Err(ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, message).in_sink());
-            }
-            (Some(topic), _) => (SinkTopic::Dynamic(topic), topic.as_str()),
-            (None, Some(index)) => (SinkTopic::Static(index), &*self.given_topic),
-            (None, None) => {
-                return Err(ProcessError::new(
-                    ProcessErrorKind::Other,
-                    &self.name,
-                    "the sink has no topic",
-                ));
-            }
-        };
+        let (topic, name) = self.target(dynamic_topic.as_deref())?;
         let key_to_hash = input_key.as_deref().or(key);
         let record = OutgoingRecord {
             topic,
@@ -144,9 +134,56 @@ impl Output {
             timestamp,
             headers,
         };
-        match self.has_partitioner {
+        match self.has_partitioner || self.names_destination {
             true => self.send_partitioned(cx, content, name, &record),
             false => self.send(cx, name, record),
+        }
+    }
+
+    /// Makes this the first of the two sinks of `relay.rs`, which does the work of the sink `name`.
+    pub(super) fn relay_for(&mut self, name: &Arc<str>, names_destination: bool) {
+        (self.name, self.topic) = (name.clone(), self.given_topic.clone());
+        (self.is_read_again, self.names_destination) = (false, names_destination);
+    }
+
+    /// Sends a record that the first of the two sinks of `relay.rs` has serialized.
+    pub(super) fn copy(
+        &self,
+        cx: &TaskContext,
+        destination: &Destination<'_>,
+        raw: &RawRecord<'_>,
+        partition_key: Option<&[u8]>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        self.private_headers.iter().for_each(|name| headers.remove(name));
+        let (topic, name) = self.target(destination.topic)?;
+        let record = OutgoingRecord {
+            topic,
+            partition: None,
+            partition_key,
+            key: raw.key,
+            value: raw.value,
+            timestamp: raw.timestamp,
+            headers,
+        };
+        self.send_to(cx, name, &record, destination.partitions.as_deref())
+    }
+
+    /// Returns the topic of a record, and its name for the partitioner and for errors.
+    #[inline]
+    fn target<'a>(&'a self, dynamic_topic: Option<&'a str>) -> Result<(SinkTopic<'a>, &'a str), Box<ProcessError>> {
+        match (dynamic_topic, self.index) {
+            (Some(""), _) => {
+                let message = "the topic that was chosen for the record has no name";
+                Err(ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, message).in_sink())
+            }
+            (Some(topic), _) => Ok((SinkTopic::Dynamic(topic), topic)),
+            (None, Some(index)) => Ok((SinkTopic::Static(index), &self.given_topic)),
+            (None, None) => Err(ProcessError::new(
+                ProcessErrorKind::Other,
+                &self.name,
+                "the sink has no topic",
+            )),
         }
     }
 
@@ -212,19 +249,54 @@ impl Output {
         topic: &str,
         record: &OutgoingRecord<'_>,
     ) -> ProcessResult {
-        let count = match cx.collector().partition_count(record.topic) {
-            Ok(count) => count,
-            Err(error) => return self.handle_produce_error(cx, topic, error, record.timestamp, record.headers),
+        let mut partitions = None;
+        if self.has_partitioner {
+            let output = if self.names_destination {
+                SinkTopic::Dynamic(topic)
+            } else {
+                record.topic
+            };
+            let count = match cx.collector().partition_count(output) {
+                Ok(count) => count,
+                Err(error) => return self.handle_produce_error(cx, topic, error, record.timestamp, record.headers),
+            };
+            let chosen = cx.call(&self.name, || content.partitions(topic, count));
+            partitions = chosen.map_err(ProcessError::in_sink)?;
+        }
+        if partitions.as_ref().is_some_and(Vec::is_empty) {
+            cx.count_dropped_as(DropReason::NoPartition);
+            return Ok(());
+        }
+        if !self.names_destination {
+            return self.send_to(cx, topic, record, partitions.as_deref());
+        }
+        let (repartition, _) = self.target(None)?;
+        let destination = Destination {
+            topic: self.has_topic_fn.then_some(topic),
+            partitions,
         };
-        let chosen = cx.call(&self.name, || content.partitions(topic, count));
+        destination.add_to(record.headers);
+        let sent = cx.collector().send(OutgoingRecord {
+            topic: repartition,
+            ..*record
+        });
+        // A dead letter must not have the header.
+        Destination::remove_from(record.headers);
+        sent.map(|()| cx.effects.record_effect())
+            .or_else(|error| self.handle_produce_error(cx, topic, error, record.timestamp, record.headers))
+    }
+
+    fn send_to(
+        &self,
+        cx: &TaskContext,
+        topic: &str,
+        record: &OutgoingRecord<'_>,
+        partitions: Option<&[i32]>,
+    ) -> ProcessResult {
         let send_to = |partition| self.send(cx, topic, OutgoingRecord { partition, ..*record });
-        match chosen.map_err(ProcessError::in_sink)? {
+        match partitions {
             None => send_to(None),
-            Some(partitions) if partitions.is_empty() => {
-                cx.count_dropped_as(DropReason::NoPartition);
-                Ok(())
-            }
-            Some(partitions) => partitions.into_iter().map(Some).try_for_each(send_to),
+            Some(partitions) => partitions.iter().copied().map(Some).try_for_each(send_to),
         }
     }
 

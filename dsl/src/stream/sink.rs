@@ -107,10 +107,10 @@ pub(crate) struct SinkOptions<K, V> {
     pub(crate) topic_fn: Option<TopicFn<K, V>>,
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
-struct Sink<K, V> {
-    output: Output,
-    key: SharedSerde<K>,
-    value: SharedSerde<V>,
+pub(super) struct Sink<K, V> {
+    pub(super) output: Output,
+    pub(super) key: SharedSerde<K>,
+    pub(super) value: SharedSerde<V>,
     topic_fn: Option<TopicFn<K, V>>,
     partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
@@ -119,21 +119,27 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
     Arc::new(options)
 }
 
-impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
-    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
+impl<K, V> SinkOptions<K, V> {
+    pub(super) fn open(&self, scope: &NodeScope<'_>) -> Sink<K, V> {
         let shape = Shape {
             reuse_key_bytes: self.reuse_key_bytes,
             has_unique_keys: self.key.has_unique_encoding(),
             has_topic_fn: self.topic_fn.is_some(),
             has_partitioner: self.partitioner.is_some(),
         };
-        Ok(port(Sink {
+        Sink {
             output: Output::new(scope, &self.topic, shape),
             key: self.key.clone(),
             value: self.value.clone(),
             topic_fn: self.topic_fn.clone(),
             partitioner: self.partitioner.clone(),
-        }))
+        }
+    }
+}
+
+impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
+        Ok(port(self.open(scope)))
     }
     fn serdes(&self) -> Option<TopicSerdes> {
         Some(TopicSerdes::new(&self.key, &self.value))

@@ -2,6 +2,7 @@
 
 mod attributes;
 mod equal_keys;
+mod output;
 mod read_back;
 mod samples;
 
