@@ -269,6 +269,16 @@ async fn the_last_windows_downstream_close_when_idle_and_at_finish() {
     }
 }
 
+#[test]
+fn equal_floats_are_one_id() {
+    let topology = exact(|builder| {
+        let input = builder.stream::<String, i64>("in");
+        input.deduplicate(|_, n| (*n as f64 / 10.0).round(), hours(1)).to("out");
+    });
+    let driver = TopologyTestDriver::new(&topology).unwrap();
+    assert_eq!(super::implied::drive(&driver, &[(3, 0), (-3, 1), (10, 2)]), [3, 10]);
+}
+
 /// A value without a serde, for which `build()` gives the topology of earlier releases.
 struct Opaque(i64);
 

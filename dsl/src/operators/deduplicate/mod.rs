@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use self::graph::{Deduplication, Scope, id_store, record_serdes};
 use crate::{
-    serde::{DefaultSerde, SharedSerde, write_key},
+    serde::{DefaultSerde, NormalizedKeys, write_key},
     stream::{KStream, Named},
     table::faults,
     window::whole_millis,
@@ -132,7 +132,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         let mut builder = self.builder.borrow_mut();
         let name = builder.name_or(named.name(), "KSTREAM-DEDUPLICATE-");
-        let id: SharedSerde<I> = I::default_serde();
+        let (id, is_exact) = (
+            builder.resolve_serde(&name, Some(&I::default_serde()), None),
+            builder.event_time.exact,
+        );
         let last_store = if is_per_key { "per-key-store" } else { "by-id-store" };
         let first = id_store(&mut builder, &name, &id, within);
         let stores = ["store", "by-key-store", last_store].map(|suffix| {
@@ -142,7 +145,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         });
         let scope = if is_per_key {
             Scope::Key(builder.resolve_serde(&name, None, self.key_serde.as_ref()))
-        } else if builder.event_time.exact {
+        } else if is_exact {
             let (id, serdes) = (
                 id.clone(),
                 record_serdes(&mut builder, &name, self, self.repartition_required),
@@ -158,8 +161,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let deduplication = Deduplication {
             name,
             id: Arc::new(move |node, key, value| {
-                let mut bytes = Vec::new();
-                let has_id = write_key(&*id, &by(key, value), &mut bytes);
+                let (found, mut bytes, _keys) = (by(key, value), Vec::new(), NormalizedKeys::when(is_exact));
+                let has_id = write_key(&*id, &found, &mut bytes);
                 Ok(has_id.map_err(|e| faults::write("ID", node, e))?.then_some(bytes))
             }),
             within_ms: whole_millis(within),

@@ -7,7 +7,7 @@ use crate::{
     engine::{KeyReuse, backfill::TableRole, partition_of_hash, port, table_port},
     operators::{prefixed_keys::PrefixedKeys, returns::add_return_topic, table_source::result_rows},
     options::{Materialized, TableJoined},
-    serde::{OptionSerde, SharedSerde, read},
+    serde::{CheckedSerde, Checks, OptionSerde, SharedSerde, read},
     stream::{Partitioner, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory},
     table::{
         KTable,
@@ -126,7 +126,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
             Arc::new(DelayPlan {
                 store: format!("{}-rows", names.store).into(),
                 key: self.key.clone(),
-                value: self.value.clone(),
+                value: CheckedSerde::around(self.value.clone(), Checks::new(true)),
                 table: self.primary.clone(),
                 copies_rows: self.has_windows,
             })
@@ -603,7 +603,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             is_left_join,
             key: builder.resolve_serde(&node, None, self.key_serde.as_ref()),
             reuse_key_bytes: self.key_serde.is_some(),
-            // The join only hashes these values.
+            // A join that is not observed only hashes these values.
             value: builder.resolve_serde_checked_if(false, &node, self.value_serde.as_ref()),
             foreign_key,
             foreign_value: builder.resolve_serde(&node, None, other.value_serde.as_ref()),
