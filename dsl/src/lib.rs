@@ -48,7 +48,7 @@ pub mod prelude {
         },
         stream::{Consumed, KStream, Named, Partitioner, Produced, Repartitioned, StreamsBuilder, TimestampExtractor},
         table::{GlobalKTable, KTable},
-        topology::{BuildError, EventTime, Optimizations, OwnUpdates, Topology, TopologyConfig},
+        topology::{BuildError, EventTime, Optimizations, OwnUpdates, Risk, Topology, TopologyConfig},
         window::{
             EmitStrategy, JoinWindows, SessionWindows, SlidingWindows, TimeWindows, UnlimitedWindows, Window, Windowed,
             days, hours, millis, minutes, seconds,

@@ -12,7 +12,7 @@ use crate::{
         output::{RowsPlan, WindowPlan},
         view::StoredView,
     },
-    topology::{BuilderRef, Declared, GraphId, Operator, Step, TopologyWriter},
+    topology::{Builder, BuilderRef, Declared, GraphId, Operator, Step, TopologyWriter},
     window::{Emission, EmitStrategy, Windowed},
 };
 
@@ -28,15 +28,24 @@ const MERGE: &str = "COGROUPKSTREAM-MERGE-";
 type Aggregator<K, V, A> = Arc<dyn Fn(&K, &V, A) -> Result<Option<A>, BoxError> + Send + Sync>;
 type Initializer<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
+type AllowRepartition<'a> = Box<dyn Fn(&mut Builder, GraphId) + 'a>;
+
+/// A stream of a cogroup that is partitioned by key.
+struct Input<'a> {
+    node: GraphId,
+    sources: Arc<BTreeSet<Arc<str>>>,
+    allow_repartition: AllowRepartition<'a>,
+}
+
 /// One stream of a cogroup, with its value type erased.
 trait Member<K, A> {
     /// Returns an identity that is equal for members of the same grouped stream.
     fn identity(&self) -> *const ();
     fn late(&self) -> &Cell<Option<GraphId>>;
     fn sources(&self) -> Arc<BTreeSet<Arc<str>>>;
-    /// Repartitions the stream if its key may have changed. Returns the resulting node and the names of its sources.
+    /// Repartitions the stream if its key may have changed.
     #[track_caller]
-    fn partitioned(&self, store: &Arc<str>) -> (GraphId, Arc<BTreeSet<Arc<str>>>);
+    fn partitioned(&self, store: &Arc<str>) -> Input<'_>;
     fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Declared;
     fn windowed(
         &self,
@@ -70,9 +79,15 @@ impl<K: 'static, V: 'static, A: 'static> Member<K, A> for TypedMember<K, V, A> {
     fn sources(&self) -> Arc<BTreeSet<Arc<str>>> {
         self.grouped.sources()
     }
-    fn partitioned(&self, store: &Arc<str>) -> (GraphId, Arc<BTreeSet<Arc<str>>>) {
+    fn partitioned(&self, store: &Arc<str>) -> Input<'_> {
         let stream = self.grouped.partitioned(store);
-        (stream.node, stream.sources)
+        Input {
+            node: stream.node,
+            sources: stream.sources.clone(),
+            allow_repartition: Box::new(move |builder, operator| {
+                self.grouped.allow_repartition(builder, &stream, operator)
+            }),
+        }
     }
     fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Declared {
         stream_aggregate(self.fold(initial), self.null_check.clone(), plan, send_old)
@@ -327,14 +342,15 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         }
         let mut builder = self.builder.borrow_mut();
         let mut nodes = Vec::new();
-        for (index, (member, (parent, sources))) in self.members.iter().zip(&parents).enumerate() {
+        for (index, (member, parent)) in self.members.iter().zip(&parents).enumerate() {
             let name = explicit_name.map(|name| format!("{name}-cogroup-agg-{index}").into());
             let name = builder.name_consuming_index(name.as_ref(), AGGREGATE);
             let mut node = operator_node(name, make(member));
             node.grace_ms = grace_ms;
-            let node = builder.add_node(&[*parent], node);
+            let node = builder.add_node(&[parent.node], node);
+            (parent.allow_repartition)(&mut builder, node);
             if let Some(late) = grace_ms.and_then(|_| member.late().take()) {
-                connect_late(&mut builder, node, late, sources);
+                connect_late(&mut builder, node, late, &parent.sources);
             }
             nodes.push(node);
         }
@@ -342,7 +358,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let name = builder.name_consuming_index(name.as_ref(), MERGE);
         let sources: Vec<_> = parents
             .iter()
-            .flat_map(|(_, sources)| sources.iter().cloned())
+            .flat_map(|parent| parent.sources.iter().cloned())
             .collect();
         // Kafka Streams treats the merge node as the source of the result, and so does not require co-partitioning for
         // downstream joins. The alias maps the name of the merge node to the real source nodes.

@@ -104,6 +104,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             _ => events.iter().map(|stream| stream.node).collect(),
         };
         let node = builder.add(&parents, name.clone(), Step::ChangesValues, write);
+        if events.is_empty() {
+            self.allow_repartition(&mut builder, parent, node);
+        }
         if let Some(late) = self.late.take() {
             connect_late(&mut builder, node, late, &sources);
         }

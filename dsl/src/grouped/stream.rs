@@ -16,7 +16,7 @@ use crate::{
     serde::SharedSerde,
     stream::KStream,
     table::{KTable, PlannedStore, view::StoredView},
-    topology::GraphId,
+    topology::{Builder, GraphId},
     window::{EmitStrategy, Windowed},
 };
 
@@ -534,8 +534,20 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let parent = self.partitioned(&store_and_factory.0.spec.name);
         let mut node = operator_node(name.clone(), store_and_factory);
         node.grace_ms = grace_ms;
-        let node = self.stream.builder.borrow_mut().add_node(&[parent.node], node);
+        let mut builder = self.stream.builder.borrow_mut();
+        let node = builder.add_node(&[parent.node], node);
+        self.allow_repartition(&mut builder, &parent, node);
         (parent, node)
+    }
+
+    /// `input` is this stream, partitioned by key.
+    pub(super) fn allow_repartition(&self, builder: &mut Builder, input: &KStream<K, V>, operator: GraphId) {
+        input.allow_repartition(
+            builder,
+            operator,
+            self.grouped.key.as_ref(),
+            self.grouped.value.as_ref(),
+        );
     }
 
     pub(super) fn identity(&self) -> *const () {

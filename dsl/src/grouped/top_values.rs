@@ -61,6 +61,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             definition.add_to(writer, parents, store.clone(), send_old.get());
         };
         let node = builder.add(&[parent.node], name.clone(), Step::Other, write);
+        self.allow_repartition(&mut builder, &parent, node);
         view.into_table(self.builder(), (node, name.clone()), parent.sources, Some(name))
     }
 }

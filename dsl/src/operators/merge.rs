@@ -76,10 +76,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             writer.add_processor(name, parents, Operator::map(), factory.clone());
         };
         let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
-        let node = self
-            .builder
-            .borrow_mut()
-            .add(&[self.node, other.node], name.clone(), Step::Merges, write);
+        let mut builder = self.builder.borrow_mut();
+        let node = builder.add(&[self.node, other.node], name.clone(), Step::Merges, write);
+        self.allow_repartition(&mut builder, node, None, None);
+        other.allow_repartition(&mut builder, node, None, None);
         Self {
             builder: self.builder.clone(),
             node,

@@ -353,9 +353,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             processing.add(timer_store(&mut builder, &name, self.key_serde.as_ref()));
         }
         let (stores, added) = processing.resolve(&mut builder);
-        let is_rekeyed = self.is_scattered();
+        let (is_rekeyed, has_stores) = (self.is_scattered(), !stores.is_empty());
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            if is_rekeyed && !stores.is_empty() {
+            if is_rekeyed && has_stores {
                 let text = format!(
                     "{name} uses the store {} after an operator that may change the key, so records with the same key can \
                      reach different tasks; call repartition() before it, or keep the key with map_values or process_values",
@@ -375,6 +375,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         // processor can change keys, because records would reach the wrong partition, or if it changes the value type.
         let is_movable = !matches!(derived.step, Step::ChangesKeys) && TypeId::of::<V>() == TypeId::of::<V2>();
         let step = if is_movable { Step::Other } else { Step::ChangesValues };
-        self.derived(builder.add(&[self.node], name.clone(), step, write), name, derived)
+        let node = builder.add(&[self.node], name.clone(), step, write);
+        if has_stores {
+            self.allow_repartition(&mut builder, node, None, None);
+        }
+        self.derived(node, name, derived)
     }
 }

@@ -10,7 +10,9 @@ use crate::{
     },
     topology::{
         Builder, GraphId, GraphNode, InternalTopic, MergeRepartition, Operator, RepartitionRole, SinkTarget, Step,
-        TopicKind, TopologyWriter, is_always_null,
+        TopicKind, TopologyWriter,
+        direct_branches::{Branch, WriteTopic},
+        is_always_null,
     },
 };
 
@@ -181,7 +183,9 @@ fn write_topic<K: 'static, V: 'static>(
         }
         let kind = match plan.partitioner {
             Some(_) => TopicKind::CustomPartitioner,
-            None if plan.reuse_key_bytes && !key.has_unique_encoding() => TopicKind::KeyPreserving,
+            None if plan.kind == TopicKind::Repartition && plan.reuse_key_bytes && !key.has_unique_encoding() => {
+                TopicKind::KeyPreserving
+            }
             None => plan.kind,
         };
         let factory = if plan.forwards_key_bytes {
@@ -318,6 +322,48 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// cases apart, because every key change removes it.
     pub(super) fn is_scattered(&self) -> bool {
         self.repartition_required && self.key_serde.is_none()
+    }
+
+    /// Lets an exact topology add a repartition topic between the stream and `child`, in case the stream meets records
+    /// derived from itself. `key` and `value` are the serdes that the user has given for that operator.
+    pub(crate) fn allow_repartition(
+        &self,
+        builder: &mut Builder,
+        child: GraphId,
+        key: Option<&SharedSerde<K>>,
+        value: Option<&SharedSerde<V>>,
+    ) {
+        if !builder.event_time.exact || self.is_scattered() {
+            return;
+        }
+        // The stream's own key serde keeps each record in its partition.
+        let (key, reuse_key_bytes) = (self.key_serde.as_ref().or(key).cloned(), self.key_serde.is_some());
+        let value = value.or(self.value_serde.as_ref()).cloned();
+        let topic = Box::new(move |builder: &Builder, name: &str| -> Option<WriteTopic> {
+            let names = Names::new(&mut Builder::default(), name);
+            let (source, topic) = (names.source.clone(), InternalTopic::repartition(&names.topic, None));
+            let plan = Plan {
+                key: builder.serde_at_build(key.as_ref())?,
+                value: builder.serde_at_build(value.as_ref())?,
+                reuse_key_bytes,
+                forwards_key_bytes: true,
+                has_computed_keys: false,
+                partitioner: None,
+                kind: TopicKind::DirectBranch,
+            };
+            let write = write_topic(names, topic, plan);
+            Some(Rc::new(move |parent, writer| {
+                writer.kept_null_keys.insert(source.clone());
+                write(&source, std::slice::from_ref(parent), writer);
+                source.clone()
+            }))
+        });
+        builder.branches.push(Branch {
+            parent: self.node,
+            child,
+            sources: self.sources.clone(),
+            topic,
+        });
     }
 
     /// Returns the input of the operator `name`, which only an exact topology repartitions after a key change.

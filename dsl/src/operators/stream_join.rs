@@ -357,6 +357,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let this_windowed = builder.add(&[this.node], names.this_windowed.clone(), Step::Other, store_records);
         let store_records = processor(store_records_factory(other_plan.clone(), names.other_store.clone()));
         let other_windowed = builder.add(&[other.node], names.other_windowed.clone(), Step::Other, store_records);
+        this.allow_repartition(
+            &mut builder,
+            this_windowed,
+            Some(&this_plan.key),
+            Some(&this_plan.value),
+        );
+        other.allow_repartition(
+            &mut builder,
+            other_windowed,
+            Some(&other_plan.key),
+            Some(&other_plan.value),
+        );
         let self_join = self_join_factory(this_plan.clone());
         let (this_side, other_side) = (side_factory(this_plan), side_factory(other_plan));
         let merge = pass_through::<K, VR>();

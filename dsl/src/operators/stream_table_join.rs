@@ -249,11 +249,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let key_serde = joined.key.or_else(|| stream.key_serde.clone());
         let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().collect();
         let copartitioned: Vec<_> = sources.iter().cloned().collect();
-        let (in_buffer, own_updates) = (buffer.clone(), joined.own_updates);
+        let (own_updates, serdes) = (joined.own_updates, (key.clone(), value.clone()));
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(view) = view.clone() else { return };
             let (joiner, key, value, get) = (joiner.clone(), key.clone(), value.clone(), view.factory);
-            let buffer = buffer.clone();
+            let (buffer, in_buffer) = (buffer.clone(), &buffer);
             let factory = factory(move |scope| {
                 let join = RowJoin {
                     node: scope.name().clone(),
@@ -273,18 +273,19 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             });
             let time = (in_buffer.as_ref()).map_or(Time::Unchanged, |buffer| Time::Clock(buffer.timing()));
             writer.add_processor(name, parents, Operator::lookup(time), factory);
-            if let Some(buffer) = &in_buffer {
+            if let Some(buffer) = in_buffer {
                 buffer.write(name, &view.stores, writer);
             }
             view.stores.iter().for_each(|store| writer.connect(name, store));
-            writer
-                .own_updates
-                .extend(own_updates.map(|own| (name.clone(), Some(own))));
+            let stated = own_updates.map(|own| (name.clone(), Some(own)));
+            writer.own_updates.extend(stated);
             writer.copartition(&copartitioned);
         };
         let mut node = GraphNode::new(name.clone(), Step::Other, write);
         node.joins_null_keys = left;
-        let mut result = stream.derived(builder.add_node(&[stream.node], node), name, stream.new_value());
+        let node = builder.add_node(&[stream.node], node);
+        stream.allow_repartition(&mut builder, node, serdes.0.as_ref(), serdes.1.as_ref());
+        let mut result = stream.derived(node, name, stream.new_value());
         (result.key_serde, result.sources) = (key_serde, Arc::new(sources));
         result
     }

@@ -413,7 +413,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let name = self.next_name(&materialized.operator, TO_TABLE);
         let store = materialized.store_name(&mut self.builder.borrow_mut(), TO_TABLE);
         let parent = if self.repartition_required {
-            implicit_repartition(self, &name, materialized.key.clone(), sent_value)
+            implicit_repartition(self, &name, materialized.key.clone(), sent_value.clone())
         } else {
             self.clone()
         };
@@ -435,6 +435,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             }
         };
         let node = builder.add(&[parent.node], name.clone(), Step::Other, write);
+        parent.allow_repartition(&mut builder, node, key_serde.as_ref(), sent_value.as_ref());
         KTable {
             builder: self.builder.clone(),
             node,

@@ -487,13 +487,10 @@ impl TopologyBuilder {
     /// # Errors
     /// Reports all violations together.
     pub fn build(mut self) -> Result<Topology, BuildError> {
-        let mut violations = self.serdes.all_violations(&self.writer);
-        if violations.is_empty() {
-            self.writer.source_serdes = self.serdes.source_serdes;
-            self.writer.history = self.serdes.history.clone();
-            return self.writer.finish();
-        }
-        violations.append(&mut self.writer.violations);
-        Err(BuildError { violations })
+        self.writer.source_serdes = std::mem::take(&mut self.serdes.source_serdes);
+        self.writer.history = self.serdes.history.clone();
+        self.writer
+            .finish(self.serdes.has_violations())
+            .into_result(&self.serdes)
     }
 }

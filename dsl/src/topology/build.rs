@@ -3,6 +3,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
+    attempt::Attempt,
+    direct_branches::{self, Branch, WriteTopic},
     node::{ancestors, async_settings, descendants},
     optimize, round_trips,
 };
@@ -24,26 +26,28 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     };
     merge_sources(builder);
     optimize::optimize(builder, &mut writer);
-    round_trips::choose(&|round_trips| {
-        let mut writer = writer.clone();
-        writer.round_trips = round_trips;
-        write_and_check(builder, writer)
-    })
+    let attempt = |topics: &[&Branch<WriteTopic>]| {
+        round_trips::choose(&|round_trips| {
+            let mut writer = writer.clone();
+            writer.round_trips = round_trips;
+            write(builder, writer, topics)
+        })
+    };
+    let mut best = attempt(&[]);
+    if builder.event_time.exact && best.races() > 0 {
+        best = direct_branches::repartition(builder, best, attempt);
+    }
+    best.into_result(builder)
 }
 
-fn write_and_check(builder: &Builder, mut writer: TopologyWriter) -> Result<Topology, BuildError> {
+fn write(builder: &Builder, mut writer: TopologyWriter, topics: &[&Branch<WriteTopic>]) -> Attempt {
     let mut draft = None;
     if builder.nodes.iter().any(|node| node.write_repartitioned.is_some()) {
-        write_all(builder, draft.insert(writer.clone()), None);
+        write_all(builder, draft.insert(writer.clone()), None, topics);
     }
-    write_all(builder, &mut writer, draft.as_ref());
-    let mut violations = builder.all_violations(&writer);
-    violations.append(&mut writer.violations);
-    if violations.is_empty() {
-        writer.finish()
-    } else {
-        Err(BuildError { violations })
-    }
+    write_all(builder, &mut writer, draft.as_ref(), topics);
+    writer.copartition_direct_branches();
+    writer.finish(builder.has_violations())
 }
 
 /// If several streams read the same topics, keeps the first stream's source and moves the other children to it.
@@ -111,7 +115,12 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
 }
 
 /// Writes all logical nodes. `draft` is the same topology written without the optional repartition topics.
-fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&TopologyWriter>) {
+fn write_all(
+    builder: &Builder,
+    writer: &mut TopologyWriter,
+    draft: Option<&TopologyWriter>,
+    topics: &[&Branch<WriteTopic>],
+) {
     let mut written = vec![false; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes[id.0].priority, id);
     let mut queue = BTreeSet::from_iter(builder.nodes.first().map(|_| priority(Builder::ROOT)));
@@ -127,7 +136,8 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&Topo
             let is_wanted = |draft| builder.event_time.exact || can_repartition(draft, &node.name);
             let repartitioned = repartitioned.filter(|_| draft.is_some_and(is_wanted));
             let write = repartitioned.unwrap_or(&node.write);
-            write(&node.name, &parent_names(builder, id), writer);
+            let parents = write_inputs(builder, id, topics, writer);
+            write(&node.name, &parents, writer);
             writer.site = None;
         }
         written[id.0] = true;
@@ -135,8 +145,23 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&Topo
     }
 }
 
-fn parent_names(builder: &Builder, id: GraphId) -> Vec<Arc<str>> {
+/// Writes those of the `topics` that lead to a node, and returns the names of the node's parents.
+fn write_inputs(
+    builder: &Builder,
+    id: GraphId,
+    topics: &[&Branch<WriteTopic>],
+    writer: &mut TopologyWriter,
+) -> Vec<Arc<str>> {
     let parents = builder.nodes[id.0].parents.iter().filter(|p| **p != Builder::ROOT);
-    let parents = parents.filter_map(|p| builder.nodes.get(p.0));
-    parents.map(|parent| parent.name.clone()).collect()
+    let input = |parent: &GraphId| {
+        let name = &builder.nodes[parent.0].name;
+        match topics
+            .iter()
+            .find(|branch| (branch.parent, branch.child) == (*parent, id))
+        {
+            Some(branch) if writer.is_hashed(name) => (branch.topic)(name, writer),
+            _ => name.clone(),
+        }
+    };
+    parents.map(input).collect()
 }

@@ -2,15 +2,16 @@
 use std::sync::Arc;
 
 use super::{
-    BuildError, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
+    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
     analysis::flow::Flow,
+    attempt::Attempt,
     describe, fingerprint,
     java_hash::java_set_order,
     node::{Node, NodeKind, reachable, store_users},
     writer::Copartition,
 };
 
-pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Result<Topology, BuildError> {
+pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Attempt {
     let mut groups = components(&writer.nodes);
     groups.sort_by_key(|members| writer.added_sources.contains(&writer.nodes[members[0]].name));
     groups.sort_by_key(|members| writer.last_sources.contains(&writer.nodes[members[0]].name));
@@ -27,13 +28,11 @@ pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Result<Top
     let description = describe::describe(&writer.nodes, &groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
     let analysis = super::Analysis::new(&mut writer, &mut subtopologies, flows);
-    if !writer.violations.is_empty() {
-        let violations = writer.violations;
-        return Err(BuildError { violations });
+    let (mut attempt, warnings) = (Attempt::of(&writer), writer.warnings());
+    if !attempt.errors.is_empty() {
+        return attempt;
     }
-    writer.report_hazards();
-    let warnings = writer.judge_hazards()?;
-    Ok(Topology {
+    attempt.topology = Some(Topology {
         merges: Arc::default(),
         by_input_key: Vec::new(),
         version: None,
@@ -57,7 +56,8 @@ pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Result<Top
             event_time: writer.event_time,
             wrapper: writer.wrapper,
         }),
-    })
+    });
+    attempt
 }
 
 /// Returns the connected components in the order of their first nodes. The nodes of each are in ascending order.

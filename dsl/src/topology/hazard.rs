@@ -1,7 +1,7 @@
 //! Reports what can give a wrong result: as a warning under `StreamsBuilder::new`, and as an error under `exact`.
 use std::{any::type_name, sync::Arc};
 
-use super::{BuildError, Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind};
+use super::{Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind};
 use crate::{serde::SharedSerde, window::JoinWindows};
 
 /// One place where results can differ from those of the sequential program.
@@ -17,6 +17,8 @@ pub(crate) struct Hazard {
     severity: Severity,
     /// The source for which the planner can remove it by delaying a table; see `round_trips.rs`.
     pub(super) delay: Option<Arc<str>>,
+    /// Whether an input meets records derived from itself.
+    pub(super) is_race: bool,
     site: CallSite,
 }
 
@@ -38,6 +40,7 @@ impl Hazard {
             risk: None,
             severity: Severity::Warning,
             delay: None,
+            is_race: false,
             site: CallSite::caller(),
         }
     }
@@ -83,32 +86,54 @@ impl Hazard {
         }
     }
 
+    pub(super) fn of_race(self) -> Self {
+        Self {
+            is_race: true,
+            ..self.unless_accepted(Risk::Feedback)
+        }
+    }
+
+    fn site(&self, writer: &TopologyWriter) -> CallSite {
+        self.site.or(writer.sites.get(&self.name).copied())
+    }
+
     fn to_violation(&self, writer: &TopologyWriter) -> Violation {
         let message = match self.risk {
             Some(risk) if writer.event_time.exact => risk.offer(&self.text),
             _ => self.text.clone(),
         };
-        let site = self.site.or(writer.sites.get(&self.name).copied());
-        site.to_violation(ViolationKind::Topology, &self.name, message)
+        self.site(writer)
+            .to_violation(ViolationKind::Topology, &self.name, message)
     }
 }
 
 impl TopologyWriter {
-    /// Returns the warnings, or rejects the topology.
-    pub(super) fn judge_hazards(&self) -> Result<Vec<String>, BuildError> {
+    fn open_hazards(&self) -> impl Iterator<Item = &Hazard> {
         let is_open = |hazard: &&Hazard| hazard.risk.is_none_or(|risk| !self.accepted.contains(&risk));
-        let open = self.hazards.iter().filter(is_open);
-        let errors = open
-            .clone()
-            .filter(|hazard| (self.event_time.exact && !hazard.is_tolerated()) || hazard.severity == Severity::Error);
-        let violations = Vec::from_iter(errors.map(|hazard| hazard.to_violation(self)));
-        let warnings = open.filter(|hazard| matches!(hazard.severity, Severity::Warning | Severity::Tolerated));
-        match violations.is_empty() {
-            true => Ok(warnings
-                .map(|hazard| hazard.site.append_location(hazard.text.clone()))
-                .collect()),
-            false => Err(BuildError { violations }),
-        }
+        self.hazards.iter().filter(is_open)
+    }
+
+    pub(super) fn hazard_errors(&self) -> impl Iterator<Item = Violation> {
+        let is_error =
+            |hazard: &&Hazard| (self.event_time.exact && !hazard.is_tolerated()) || hazard.severity == Severity::Error;
+        self.open_hazards()
+            .filter(is_error)
+            .map(|hazard| hazard.to_violation(self))
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let open = self
+            .open_hazards()
+            .filter(|hazard| matches!(hazard.severity, Severity::Warning | Severity::Tolerated));
+        let warnings = open.map(|hazard| hazard.site.append_location(hazard.text.clone()));
+        // Released programs build with `Risk::Feedback` and a race, so they cannot be rejected. But if they also read
+        // their own output, that may be all that they meant to accept.
+        let has_cycle = |hazard: &Hazard| hazard.risk == Some(Risk::Feedback) && !hazard.is_race;
+        let hides_races = self.event_time.exact && self.hazards.iter().any(has_cycle);
+        let hidden = self.hazards.iter().filter(|hazard| hazard.is_race && hides_races);
+        warnings
+            .chain(hidden.map(|hazard| hazard.site(self).append_location(hazard.text.clone())))
+            .collect()
     }
 }
 

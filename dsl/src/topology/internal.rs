@@ -8,7 +8,9 @@ use crate::{
 
 use super::{
     BuildError, CallSite, GraphId, GraphNode, SourceTopics, Step, Topology, TopologyConfig, TopologyWriter, Violation,
-    ViolationKind, build, serdes::Serdes,
+    ViolationKind, build,
+    direct_branches::{Branch, PrepareTopic},
+    serdes::Serdes,
 };
 
 /// Shared by the builder and all handles.
@@ -70,6 +72,8 @@ pub(crate) struct Builder {
     pub(crate) kept_null_keys: Vec<Arc<str>>,
     /// The sources of all streams, kept so that two streams of one topic can become one source.
     pub(crate) stream_sources: Vec<StreamSource>,
+    /// The edges on which an exact topology may add a repartition topic.
+    pub(crate) branches: Vec<Branch<PrepareTopic>>,
 }
 
 impl Builder {
@@ -163,21 +167,29 @@ impl Builder {
         };
         self.violations.push((violation, CallSite::caller()));
     }
+    pub(crate) fn has_violations(&self) -> bool {
+        !self.violations.is_empty()
+    }
     /// Returns the violations so far, including missing serdes. `#[track_caller]` does not work through closures,
     /// so a violation that was recorded in a closure is reported at the source line of its operator.
-    pub(crate) fn all_violations(&self, writer: &TopologyWriter) -> Vec<Violation> {
+    pub(crate) fn all_violations(&self, sites: &HashMap<Arc<str>, CallSite>) -> Vec<Violation> {
         let all = self.violations.iter().cloned().chain(self.serdes.resolve_deferred());
         let located = all.map(|(Violation { kind, name, message }, site)| {
             let node = self.nodes.iter().rfind(|node| node.name == name);
             let site = site.or(node.map(|node| node.site));
-            site.or(writer.sites.get(&name).copied())
-                .to_violation(kind, &name, message)
+            site.or(sites.get(&name).copied()).to_violation(kind, &name, message)
         });
         located.collect()
     }
     /// Returns whether `build` would find a serde for `T`.
     pub(crate) fn has_serde<T: 'static>(&self) -> bool {
         self.serdes.find_at_build(std::any::TypeId::of::<T>()).is_some()
+    }
+    /// Like [`resolve_serde`](Self::resolve_serde), for a topic that an exact topology adds in `build`, if it can.
+    pub(crate) fn serde_at_build<T: 'static>(&self, known: Option<&SharedSerde<T>>) -> Option<SharedSerde<T>> {
+        let default = self.serdes.find_at_build(std::any::TypeId::of::<T>());
+        let serde = known.or_else(|| default.as_ref()?.downcast_ref())?;
+        Some(CheckedSerde::around(serde.clone(), Checks::new(true)))
     }
     /// Registers the serde used for `T` where none is given or inherited. Replaces the default of the type.
     pub(crate) fn set_default_serde<T: 'static>(&mut self, serde: SharedSerde<T>) {

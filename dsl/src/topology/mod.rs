@@ -1,12 +1,14 @@
 //! The immutable topology: nodes, stores, sub-topologies, internal topics, co-partition groups.
 mod analysis;
 mod assemble;
+mod attempt;
 mod build;
 mod call_site;
 #[doc(hidden)]
 pub mod changes;
 mod config;
 mod describe;
+pub(crate) mod direct_branches;
 mod draw;
 pub(crate) mod emitted;
 mod endpoints;

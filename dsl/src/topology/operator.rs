@@ -155,7 +155,7 @@ pub(crate) enum History {
     DropsOld,
 }
 
-/// What an operator does with a request on its way to `reply`.
+/// What an operator does with a request upstream of `reply`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requests {
     Passes,
@@ -184,6 +184,8 @@ pub(crate) enum TopicKind {
     CustomPartitioner,
     /// Added by `Consumed::repartition`.
     Input,
+    /// Added so that an input can meet records derived from itself; see `direct_branches.rs`.
+    DirectBranch,
     /// The updates of a table, for its `group_by` or `top_n`.
     TableUpdates,
     /// Sent by the primary table of a foreign-key join.
@@ -196,7 +198,7 @@ pub(crate) enum TopicKind {
     },
     /// Returns records to the task that has sent them, whatever their keys.
     Returns,
-    /// The retries of requests, on their way to the reply store.
+    /// Takes the retries of requests to the reply store.
     Retries,
 }
 

@@ -47,7 +47,7 @@ impl TopologyWriter {
             [] => "no requests reach it: read the topic with builder.requests(..)",
             _ => "the requests of several topics reach it: call reply() for each topic before merging them",
         };
-        self.violation(reply, problem);
+        self.reject_part(reply, problem);
         None
     }
 

@@ -4,23 +4,17 @@
 //! and checked, and then written again with other choices.
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc};
 
-use super::{BuildError, Hazard, Topology, TopologyWriter};
+use super::{TopologyWriter, attempt::Attempt};
 
-/// The choices for one attempt, and what that attempt has found.
+/// The choices for one attempt.
 #[derive(Clone, Default)]
 pub(crate) struct RoundTrips {
     /// The sources whose records must meet a table as it was when they were caused.
     delayed: BTreeSet<Arc<str>>,
     /// The operators that must do without their round trip.
     declined: BTreeSet<Arc<str>>,
-    found: Rc<RefCell<Findings>>,
-}
-
-#[derive(Default)]
-struct Findings {
-    requested: BTreeSet<Arc<str>>,
-    /// `None` if other errors have prevented the check.
-    hazards: Option<Vec<Hazard>>,
+    /// The operators that have asked for a round trip.
+    requested: Rc<RefCell<BTreeSet<Arc<str>>>>,
 }
 
 impl TopologyWriter {
@@ -30,42 +24,36 @@ impl TopologyWriter {
 
     /// Whether an operator may send its records to other tasks and back.
     pub(crate) fn may_add_round_trip(&self, operator: &Arc<str>) -> bool {
-        self.round_trips.found.borrow_mut().requested.insert(operator.clone());
+        self.round_trips.requested.borrow_mut().insert(operator.clone());
         !self.round_trips.declined.contains(operator)
-    }
-
-    pub(super) fn report_hazards(&self) {
-        self.round_trips.found.borrow_mut().hazards = Some(self.hazards.clone());
     }
 }
 
-struct Attempt {
-    result: Result<Topology, BuildError>,
+struct Trial {
+    result: Attempt,
     requested: BTreeSet<Arc<str>>,
     /// The number of errors and of hazards. Accepted risks count too, because a round trip must not make them worse.
     faults: (usize, usize),
 }
 
-type Build<'a> = &'a dyn Fn(RoundTrips) -> Result<Topology, BuildError>;
+type Build<'a> = &'a dyn Fn(RoundTrips) -> Attempt;
 
 /// Builds the topology with all the delays that remove a hazard.
-fn attempt(build: Build<'_>, declined: &BTreeSet<Arc<str>>) -> Attempt {
+fn attempt(build: Build<'_>, declined: &BTreeSet<Arc<str>>) -> Trial {
     let mut delayed = BTreeSet::new();
     loop {
-        let found = Rc::<RefCell<Findings>>::default();
+        let requested = Rc::new(RefCell::new(BTreeSet::new()));
         let result = build(RoundTrips {
             delayed: delayed.clone(),
             declined: declined.clone(),
-            found: found.clone(),
+            requested: requested.clone(),
         });
-        let (Findings { requested, hazards }, count) = (found.take(), delayed.len());
-        delayed.extend(hazards.iter().flatten().filter_map(|hazard| hazard.delay.clone()));
+        let (requested, count) = (requested.take(), delayed.len());
+        delayed.extend(result.hazards.iter().filter_map(|hazard| hazard.delay.clone()));
         if delayed.len() == count {
-            let faults = match hazards {
-                Some(hazards) => (0, hazards.iter().filter(|hazard| !hazard.is_tolerated()).count()),
-                None => (result.as_ref().map_or_else(|error| error.violations.len(), |_| 0), 0),
-            };
-            return Attempt {
+            let hazards = result.hazards.iter().filter(|hazard| !hazard.is_tolerated());
+            let faults = (result.violations, hazards.count());
+            return Trial {
                 result,
                 requested,
                 faults,
@@ -75,7 +63,7 @@ fn attempt(build: Build<'_>, declined: &BTreeSet<Arc<str>>) -> Attempt {
 }
 
 /// Builds the topology with each round trip that adds no fault. Its results could otherwise meet records that overtake them.
-pub(super) fn choose(build: Build<'_>) -> Result<Topology, BuildError> {
+pub(super) fn choose(build: Build<'_>) -> Attempt {
     let with_all = attempt(build, &BTreeSet::new());
     if with_all.requested.is_empty() || with_all.faults == (0, 0) {
         return with_all.result;

@@ -9,8 +9,10 @@ use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
 use crate::engine::{NodeFactory, OffsetReset, ProcessorWrapper, SourceFactory};
 
 use super::{
-    BuildError, CallSite, InternalTopic, Operator, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource,
-    TopicKind, TopicRef, Topology, TopologyConfig, Violation, ViolationKind, group,
+    CallSite, InternalTopic, Operator, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, TopicKind,
+    TopicRef, TopologyConfig, Violation, ViolationKind,
+    attempt::Attempt,
+    group,
     naming::name_problem,
     node::{Node, NodeKind, is_internal, owned_stores, topics_read},
 };
@@ -41,6 +43,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,
     pub(crate) violations: Vec<Violation>,
+    /// Whether a violation has left out a node, an edge or a store.
+    pub(super) is_incomplete: bool,
     /// Where the user defined the logical node that is being written.
     pub(super) site: Option<CallSite>,
     /// Where the user defined each operator, store and source topic.
@@ -74,6 +78,12 @@ impl TopologyWriter {
     #[track_caller]
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.record_violation(ViolationKind::Topology, name, message.into());
+    }
+    /// Records a violation after which the graph is not the one that the user has defined.
+    #[track_caller]
+    pub(super) fn reject_part(&mut self, name: &Arc<str>, message: impl Into<String>) {
+        self.is_incomplete = true;
+        self.violation(name, message);
     }
     /// Records an invalid option value.
     #[track_caller]
@@ -155,7 +165,7 @@ impl TopologyWriter {
     fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) {
         let mut read = self.nodes.iter().flat_map(Node::source_topics);
         if read.any(|read| read.name() == topic) {
-            self.violation(name, format!("topic {topic} is already read by another source"));
+            self.reject_part(name, format!("topic {topic} is already read by another source"));
         }
     }
     /// Adds a processor as a child of `parents`.
@@ -190,7 +200,7 @@ impl TopologyWriter {
     fn add_node(&mut self, name: &Arc<str>, kind: NodeKind, parents: &[Arc<str>], operator: Operator) {
         let index = self.nodes.len();
         if self.by_name.contains_key(name) {
-            self.violation(name, "there is already an operator of this name: give another one");
+            self.reject_part(name, "there is already an operator of this name: give another one");
             return;
         }
         let mut parent_indices = Vec::with_capacity(parents.len());
@@ -201,7 +211,7 @@ impl TopologyWriter {
                     parent_indices.push(p);
                     self.nodes[p].children.push(index);
                 }
-                None => self.violation(name, format!("there is no operator {parent} to take records from")),
+                None => self.reject_part(name, format!("there is no operator {parent} to take records from")),
             }
         }
         self.record_site(name);
@@ -230,7 +240,7 @@ impl TopologyWriter {
         let known = self.all_stores().find(|s| s.spec.name == name);
         match known {
             Some(known) if !known.is_same_definition(&store) => {
-                self.violation(&name, "there is already another store of this name");
+                self.reject_part(&name, "there is already another store of this name");
             }
             Some(_) => {}
             None => {
@@ -261,13 +271,13 @@ impl TopologyWriter {
             return;
         }
         if !self.stores.iter().any(|s| s.spec.name == *store) {
-            self.violation(processor, format!("there is no store {store}: add it first"));
+            self.reject_part(processor, format!("there is no store {store}: add it first"));
             return;
         }
         match self.by_name.get(processor).and_then(|i| self.nodes.get_mut(*i)) {
             Some(node) if !node.stores.contains(store) => node.stores.push(store.clone()),
             Some(_) => {}
-            None => self.violation(processor, format!("there is no operator to connect store {store} to")),
+            None => self.reject_part(processor, format!("there is no operator to connect store {store} to")),
         }
     }
     /// Adds a global table: its source, its store and the processor that updates it.
@@ -283,7 +293,7 @@ impl TopologyWriter {
         let store_name = store.spec.name.clone();
         self.check_not_yet_read(source.0, topic);
         if self.all_stores().any(|s| s.spec.name == store_name) {
-            self.violation(&store_name, "there is already a store of this name");
+            self.reject_part(&store_name, "there is already a store of this name");
         }
         let kind = NodeKind::Source {
             topics: SourceTopics::Names(vec![topic.clone()]),
@@ -406,8 +416,12 @@ impl TopologyWriter {
         };
         self.add_store(store, std::slice::from_ref(processor.0));
     }
-    /// Checks the rules and creates the topology.
-    pub(crate) fn finish(mut self) -> Result<Topology, BuildError> {
+    /// Checks the rules and creates the topology. `has_rejected_calls` says whether sources may have been left out.
+    pub(crate) fn finish(mut self, has_rejected_calls: bool) -> Attempt {
+        if self.is_incomplete {
+            // The rules would only report the consequences.
+            return Attempt::of(&self);
+        }
         self.add_emitted_stores();
         self.add_time_indexes();
         self.check_copartitions();
@@ -418,13 +432,8 @@ impl TopologyWriter {
         let flows = super::analysis::flow::derive(&self);
         super::history::plan(&mut self, &flows);
         super::analysis::ordering::prepare(&mut self);
-        if self.violations.is_empty() && !self.nodes.iter().any(|n| matches!(n.kind, NodeKind::Source { .. })) {
+        if self.violations.is_empty() && !has_rejected_calls && self.nodes.iter().all(|n| n.topic_kind().is_none()) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
-        }
-        if !self.violations.is_empty() {
-            return Err(BuildError {
-                violations: self.violations,
-            });
         }
         group::topology(self, &flows)
     }

@@ -1,5 +1,6 @@
 //! Topologies of `StreamsBuilder::exact()`.
 
+mod backlog;
 mod broker_time;
 mod custom_windows;
 mod deduplication;
@@ -8,6 +9,7 @@ mod exceptions;
 mod failover;
 mod foreign_joins;
 mod implied;
+mod own_results;
 mod partitions;
 mod placement;
 mod rejections;

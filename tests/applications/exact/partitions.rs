@@ -32,7 +32,7 @@ fn a_custom_partitioner_is_refused_before_state_or_output() {
 #[test]
 fn dynamic_sinks_of_different_inputs_are_refused() {
     let write = |stream: KStream<String, i64>| stream.to_dynamic(|key, _| key.clone());
-    check_risk(Risk::Feedback, |b| write(input(b).repartition().merge(&input(b))));
+    exact(|b| write(input(b).repartition().merge(&input(b))));
     check_fix("merge(&second).to_dynamic", |b, fixed| {
         let (first, second) = (input(b), b.stream::<String, i64>("other"));
         match fixed {

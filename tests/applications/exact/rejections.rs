@@ -130,13 +130,6 @@ fn a_source_topic_cannot_serve_as_changelog() {
 
 #[test]
 fn feedback_is_refused() {
-    check_fix("repartition()", |b, fixed| {
-        let clicks = input(b);
-        let counts = clicks.group_by(|_, n| n.to_string()).count();
-        let direct = if fixed { clicks.repartition() } else { clicks };
-        direct.join(&counts, |a, b| a + b).to("out");
-    });
-    check_risk(Risk::Feedback, |b| input(b).repartition().merge(&input(b)).to("out"));
     check_risk(Risk::Feedback, |b| {
         input(b).to("middle");
         b.stream::<String, i64>("middle").to("out");

@@ -44,13 +44,15 @@ fn events<K: 'static, U: 'static, V: 'static>(
     convert: impl Fn(&U) -> Result<Event<V>> + Send + Sync + 'static,
 ) -> KStream<K, Event<V>> {
     let convert = Arc::new(convert);
-    stream.chain(Operator::map(), name, stream.new_value(), move |scope, children| {
+    let events = stream.chain(Operator::map(), name, stream.new_value(), move |scope, children| {
         ToEvent {
             name: scope.name().clone(),
             convert: convert.clone(),
             children,
         }
-    })
+    });
+    stream.allow_repartition(&mut stream.builder.borrow_mut(), events.node, None, None);
+    events
 }
 
 impl<V: Clone + 'static> Event<V> {

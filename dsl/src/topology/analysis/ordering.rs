@@ -12,7 +12,7 @@ use std::{
 use super::time_flow::TimeFlow;
 use crate::topology::{
     SinkTarget, SourceTopics, StoreBuilder, Subtopology, TopicKind, TopicRef, TopologyWriter,
-    node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
+    node::{Node, NodeKind, descendants, internal_sink, is_internal, parents, reachable, store_owner, topic_readers},
     operator::{Output, Time},
 };
 
@@ -149,6 +149,8 @@ pub(crate) fn cache_observer<'a>(nodes: &'a [Node], store: &StoreBuilder) -> Opt
 pub(crate) struct Conflict {
     pub(crate) store: Arc<str>,
     pub(crate) topics: [TopicRef; 2],
+    /// The topic whose records start the cycle.
+    pub(crate) feeder: Option<TopicRef>,
 }
 
 /// A source node and what its records reach.
@@ -208,6 +210,10 @@ pub(super) fn plan(
         plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.duplicates_records;
         plan.sources.extend_from_slice(&source.topics);
     }
+    for lane in &mut plan.lanes {
+        lane.topics
+            .sort_by_cached_key(|topic| topic_readers(nodes, topic).map(|n| rank_in_lane(nodes, n)).min());
+    }
     for topic in &plan.sources {
         let feeders = || {
             sources
@@ -228,6 +234,18 @@ pub(super) fn plan(
         }));
     }
     (plan, conflicts)
+}
+
+/// Ties go by the order of declaration. The topic of a direct branch takes the place of the input that it continues, so a
+/// record still precedes those that derive from it. The branches of one input keep their depth-first order.
+fn rank_in_lane(nodes: &[Node], index: usize) -> Vec<usize> {
+    match nodes[index].topic_kind() {
+        Some(TopicKind::DirectBranch) | None => {
+            let upstream = parents(nodes, index).into_iter().map(|n| rank_in_lane(nodes, n));
+            [upstream.min().unwrap_or_default(), vec![index]].concat()
+        }
+        Some(_) => vec![index],
+    }
 }
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
@@ -318,7 +336,13 @@ fn lane_labels(sources: &[Source], conflicts: &mut Vec<Conflict>) -> Vec<usize> 
             && !sources[b].kind.is_round_trip()
         {
             let (store, topics) = (store.clone(), [first.clone(), second.clone()]);
-            conflicts.push(Conflict { store, topics });
+            let lane = merged_labels[a];
+            let returns = |to: usize| to == lane || reachable(to, fed_by).contains(&lane);
+            let feed = feeds
+                .iter()
+                .find(|(from, to)| merged_labels[*from] == lane && returns(merged_labels[*to]));
+            let feeder = feed.and_then(|(from, _)| sources[*from].topics.first().cloned());
+            conflicts.push(Conflict { store, topics, feeder });
         }
     }
     labels

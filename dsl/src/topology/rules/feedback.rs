@@ -6,14 +6,16 @@ use crate::topology::{
     node::{Node, is_internal},
 };
 
-pub(super) fn unordered_store(Conflict { store, topics }: &Conflict) -> Hazard {
+pub(super) fn unordered_store(Conflict { store, topics, feeder }: &Conflict) -> Hazard {
     let text = format!(
         "records of {} and {} meet in the store {store}, but one input depends on the other and cannot wait for it, so \
-         results may differ on a backlog; call repartition() on the branch that reaches the store directly",
+         results may differ on a backlog; call repartition() on the branch that reaches the store directly from {}, which \
+         for a table is `.to_stream().repartition().to_table_opt()`",
         topics[0].name(),
-        topics[1].name()
+        topics[1].name(),
+        feeder.as_ref().unwrap_or(&topics[0]).name()
     );
-    Hazard::new(store, text).unless_accepted(Risk::Feedback)
+    Hazard::new(store, text).of_race()
 }
 
 /// Checks whether the topology itself writes a topic of `source`.

@@ -26,27 +26,23 @@ pub(super) fn unordered(plan: &Plan<'_>, sink: usize) -> Option<Hazard> {
         return None;
     }
     let (topic, own) = (nodes[sink].sink_topic(), inputs(plan, sink));
-    let (risk, cause) = if own.len() > 1 {
-        (
-            Risk::Feedback,
-            "an input meets records derived from itself; call repartition() on the direct branch",
-        )
+    let cause = if own.len() > 1 {
+        "an input meets records derived from itself; call repartition() on the direct branch"
     } else if own == inputs(plan, same_topic(nodes, sink).next()?) {
         return None;
     } else if topic.is_some() {
-        (
-            Risk::OutputOrder,
-            "an earlier `to` writes it from other tasks; use `first.merge(&second).to(..)`",
-        )
+        "an earlier `to` writes it from other tasks; use `first.merge(&second).to(..)`"
     } else {
-        (
-            Risk::OutputOrder,
-            "an earlier `to_dynamic` may write it from other tasks; use `first.merge(&second).to_dynamic(..)`",
-        )
+        "an earlier `to_dynamic` may write it from other tasks; use `first.merge(&second).to_dynamic(..)`"
     };
     let name = topic.map_or_else(|| "that it chooses".into(), |topic| topic.name().clone());
     let text = format!("the records of a key can reach the topic {name} in any order, because {cause}");
-    Some(Hazard::if_exact(&nodes[sink].name, text).unless_accepted(risk))
+    let hazard = Hazard::if_exact(&nodes[sink].name, text);
+    Some(if own.len() > 1 {
+        hazard.of_race()
+    } else {
+        hazard.unless_accepted(Risk::OutputOrder)
+    })
 }
 
 /// Returns the topics that a dynamic sink must not choose, because `build()` would refuse them in `to`.

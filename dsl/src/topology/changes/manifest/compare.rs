@@ -149,12 +149,13 @@ fn builder_change(old: &Manifest, new: &Manifest) -> Option<Change> {
 /// Finds an operator whose clock shifts because another one was added, removed or changed upstream.
 fn upstream_hold_change(old: &Manifest, new: &Manifest) -> Option<Change> {
     new.stores.iter().find_map(|(name, store)| {
-        let (old_ms, new_ms, own) = (
-            old.stores.get(name)?.hold_ms?,
-            store.hold_ms?,
-            NamedStore { name, store },
-        );
-        (old_ms != new_ms).then(|| Change {
+        let (before, own) = (old.stores.get(name)?, NamedStore { name, store });
+        let holds = [
+            before.hold_ms.zip(store.hold_ms),
+            before.direct_hold_ms.zip(store.direct_hold_ms),
+        ];
+        let (old_ms, new_ms) = holds.into_iter().flatten().find(|(old_ms, new_ms)| old_ms != new_ms)?;
+        Some(Change {
             name: name.clone(),
             what: format!(
                 "the time for which upstream operators hold the input of {own} was {old_ms} ms and is {new_ms} ms"

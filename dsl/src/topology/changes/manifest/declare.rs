@@ -67,6 +67,15 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
         .difference(&in_task)
         .filter(|n| nodes[**n].operator.output == Output::Table);
     let converted = topics(&converted.flat_map(|n| ancestors(nodes, *n)).collect());
+    let is_direct = |n: &usize| nodes[*n].topic_kind() == Some(TopicKind::DirectBranch);
+    let joined = upstream_nodes_via(&|n| {
+        if is_direct(&n) {
+            parents(nodes, n)
+        } else {
+            parents_in_task(nodes, n)
+        }
+    });
+    let (direct, others) = joined.into_iter().partition(is_direct);
     let changelog = store.define().changelog.map(|topic| {
         let policy = topic.config.iter().find(|(name, _)| name == "cleanup.policy");
         Changelog {
@@ -97,15 +106,16 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
         converted_inputs: full_topic_names(&converted, id),
         delays_other_tasks: delays_other_tasks(time, nodes, part, index),
         delays_own_task: delays_own_task(time, nodes, index, store),
-        hold_ms: hold_ms(time, nodes, index, &in_task),
+        hold_ms: hold_ms(time, nodes, index, others),
+        direct_hold_ms: hold_ms(time, nodes, index, direct),
     }
 }
 
-/// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input. Returns `None` if the
-/// node has no clock or reads no repartition topic. `in_task` lists the node's ancestors in its own task.
-fn hold_ms(time: &TimeFlow, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
-    let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
-    let holds = in_task.iter().filter(is_repartitioned).map(|n| time.lag_ms(*n));
+/// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input from the repartition topics
+/// among `upstream`. Returns `None` if the node has no clock, or there is no such topic.
+fn hold_ms(time: &TimeFlow, nodes: &[Node], index: usize, upstream: Vec<usize>) -> Option<i64> {
+    let is_repartitioned = |n: &usize| nodes[*n].source_topics().iter().any(is_internal);
+    let holds = upstream.into_iter().filter(is_repartitioned).map(|n| time.lag_ms(n));
     holds.max().filter(|_| time.has_clock(index))
 }
 

@@ -82,6 +82,10 @@ pub struct Store {
     /// How long operators in other tasks hold back the store's input, if its operator has a clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold_ms: Option<i64>,
+    /// Like `hold_ms`, for the topics that `exact()` adds to direct branches. Adding one changes no hold, so `hold_ms`
+    /// counts the topics upstream of it instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    direct_hold_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,7 +17,10 @@ type Edit = fn(&mut Plan, usize) -> Option<()>;
 
 /// `(words of the rejection, name in reports, edit)`. Smaller edits are first.
 #[rustfmt::skip]
-const ADVICE: [(&str, &str, Edit); 8] = [
+const ADVICE: [(&str, &str, Edit); 11] = [
+    (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[0])),
+    (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[1])),
+    (rejections::ADDED_TOPIC, "state an added topic", repartition_only_input),
     ("repartition() on the", "repartition the direct branch", |plan, n| repartition(plan, n, &[0])),
     ("repartition() on the", "repartition the direct branch", |plan, n| repartition(plan, n, &[1])),
     ("repartition() on the", "repartition two direct branches", |plan, n| repartition(plan, n, &[0, 1])),
@@ -110,6 +113,13 @@ fn repartition(plan: &mut Plan, mut n: usize, sides: &[usize]) -> Option<()> {
         n += 1;
     }
     (n > before).then_some(())
+}
+
+fn repartition_only_input(plan: &mut Plan, n: usize) -> Option<()> {
+    let [input] = plan.nodes[n].inputs[..] else { return None };
+    let input = &plan.nodes[input];
+    let is_stream = matches!(input.shape, OutputShape::Stream) && !input.op.is_part_of_next();
+    insert(plan, n, 0, is_stream.then_some(Op::Repartition { explicit: true })?)
 }
 
 fn store_both_sides(plan: &mut Plan, n: usize) -> Option<()> {

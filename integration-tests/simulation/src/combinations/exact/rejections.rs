@@ -16,6 +16,10 @@ const TOLERATED: [&str; 2] = [
     "cannot wait for the foreign-key join",
 ];
 
+/// The model must know every topic. One that `exact()` adds to a direct branch therefore counts as a rejection, whose edit
+/// puts it into the plan.
+pub(super) const ADDED_TOPIC: &str = "the model lacks an added topic";
+
 /// Returns the rejections of `build()`, or else that of a processor's `init`. Any other warning is an error.
 pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     let topology = match build::declare(plan, plan.nodes.len(), Some(plan.output_node()), ORIGIN)?.build() {
@@ -26,6 +30,15 @@ pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     let is_tolerated = |text: &&String| TOLERATED.iter().any(|words| text.contains(words));
     if let Some(warning) = topology.warnings().iter().find(|text| !is_tolerated(text)) {
         return Err(format!("build() warns: {warning}"));
+    }
+    let sources = topology.source_topics();
+    let added = sources
+        .iter()
+        .filter(|source| source.topic.name().ends_with("-direct-repartition"));
+    let added =
+        Vec::from_iter(added.map(|source| format!("combinations/build/: {ADDED_TOPIC}: {}", source.topic.name())));
+    if !added.is_empty() {
+        return Ok(added);
     }
     if !plan.nodes.iter().any(|node| matches!(node.op, Op::Punctuate { .. })) {
         return Ok(Vec::new());
