@@ -228,7 +228,8 @@ impl EventTime {
     /// After a repartition, idle time needs `EventTime::ordered().close_when_idle(delay)`: an unordered topic can be
     /// empty while its writers lag. `build()` rejects the setting if a window, stream join or `suppress` is downstream
     /// of an unordered repartition, a foreign-key join, or a topic that the topology both writes and reads by name. A
-    /// task that reads such a topic runs no stream-time punctuations while it is idle.
+    /// task that reads such a topic runs no stream-time punctuations while it is idle. The exception is the topic at
+    /// which a cycle of an exact topology returns.
     pub fn close_when_idle(mut self, delay: Duration) -> Self {
         self.close_when_idle = Some(delay);
         self

@@ -371,7 +371,8 @@ impl Topology {
     }
     /// Returns likely mistakes that do not prevent the topology from running, such as a processor with a store after a key
     /// change. An application logs them when it starts, and the test driver prints them. An
-    /// [exact](crate::stream::StreamsBuilder::exact) topology has none, because `build` refuses such mistakes.
+    /// [exact](crate::stream::StreamsBuilder::exact) topology rejects such mistakes instead, except for the one that
+    /// [`Risk::Feedback`] describes.
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
     }

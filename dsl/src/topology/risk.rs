@@ -11,7 +11,13 @@ pub enum Risk {
     Slack,
     /// The order of async results depends on the latency of their calls.
     Reordering,
-    /// An input meets records derived from itself in an undefined order, or the topology reads a topic that it writes.
+    /// The topology reads a topic that it writes, and does not wait for those records. They can arrive after later input,
+    /// after timers have fired, and after their windows have closed. In a cycle, all other records keep their order and
+    /// the clock.
+    ///
+    /// It also covers a table whose updates return to it, or a store that is used before and after a repartition. The
+    /// order in which their records meet is then undefined. In a topology that also reads its own output, that remains
+    /// a [warning](super::Topology::warnings).
     Feedback,
     /// A record sees a global table or store as it is at the time of processing.
     UnversionedGlobalTable,

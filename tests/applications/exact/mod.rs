@@ -3,6 +3,7 @@
 mod backlog;
 mod broker_time;
 mod custom_windows;
+mod cycles;
 mod deduplication;
 mod empty_rows;
 mod exceptions;

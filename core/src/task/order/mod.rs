@@ -143,7 +143,10 @@ impl Task {
                     Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= source::MAX_AHEAD_MS);
                 let stamped = input.metadata().last_stamp_ms.or(unstamped);
                 let time = stamped.unwrap_or(-1).min(input.partition_time.max(0));
-                InputOrder::Source(Box::new(Source::new(Stamp::origin(rank, id.partition), time, wall_ms)))
+                let mut source = Source::new(Stamp::origin(rank, id.partition), time, wall_ms);
+                let mut sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
+                source.is_own_output = sinks.any(|sink| Some(sink) == topic);
+                InputOrder::Source(Box::new(source))
             };
         }
         self.order = Some(Box::new(TaskOrder {

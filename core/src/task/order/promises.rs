@@ -20,6 +20,9 @@ const LATE_WARNING: &str = "records were written after newer records of other pa
     order, possibly after their windows have closed; write all input in timestamp order, load history before starting the application, or raise EventTime::max_delay \
     by delay_ms, which then is also the wait for an idle partition; if another partition had a timestamp from the future, set \
     Consumed::max_ahead instead";
+const OWN_OUTPUT_WARNING: &str = "records of a topic that the topology also writes are processed out of order, possibly after \
+    timers have fired and their windows have closed; for the topology's own records, that is what Risk::Feedback accepts, and \
+    only repartition() avoids it; for those of other producers, raise EventTime::max_delay";
 const IMPLAUSIBLE_WARNING: &str = "timestamps are more than a day ahead of the clock and are ignored for ordering; check that they are \
     in milliseconds, or reject them with Consumed::max_ahead";
 const UNSTAMPED_WARNING: &str =
@@ -294,7 +297,11 @@ impl Input {
                     &mut source.late_records.0,
                     Some(source.late_records.1),
                     Some(source.delay_ms),
-                    LATE_WARNING,
+                    if source.is_own_output {
+                        OWN_OUTPUT_WARNING
+                    } else {
+                        LATE_WARNING
+                    },
                 );
                 warn(
                     &mut source.implausible_records.0,

@@ -38,6 +38,8 @@ pub(in crate::task) struct Source {
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late_records: (u64, i64),
     pub(super) delay_ms: i64,
+    /// Whether the topology itself writes the topic, so that no `max_delay` is long enough.
+    pub(super) is_own_output: bool,
     /// The late records that are not in the metrics yet.
     pub(super) unreported_late_records: u64,
     /// Like `late_records`, for timestamps that are too far ahead.

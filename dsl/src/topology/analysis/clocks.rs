@@ -36,7 +36,7 @@ fn lanes(nodes: &[Node], flows: &[EventTimeFlow], order: &OrderPlan, index: usiz
 fn detached_from_clock(
     writer: &TopologyWriter,
     subtopologies: &[Subtopology],
-    due_work_nodes: &BTreeSet<usize>,
+    time: &TimeFlow,
     has_one_lane: impl Fn(usize) -> bool,
 ) -> BTreeSet<usize> {
     let nodes = &writer.nodes;
@@ -44,8 +44,9 @@ fn detached_from_clock(
     let is_own_output = |topic: &TopicRef| matches!(topic, TopicRef::External(_)) && is_written(topic);
     let mut all = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
-        let reads_own_output = node.source_topics().iter().any(is_own_output);
-        let is_in_cycle = due_work_nodes.contains(&index) && !has_one_lane(index);
+        // The clock cannot wait for a cycle anyway. Any other topic of the topology may still get all its records.
+        let reads_own_output = node.source_topics().iter().any(is_own_output) && !time.flows[index].closes_cycle;
+        let is_in_cycle = time.due_work_nodes.contains(&index) && !has_one_lane(index);
         if !(reads_own_output || is_in_cycle || matches!(node.operator.time, Time::Hold(None))) {
             continue;
         }
@@ -68,7 +69,7 @@ pub(super) fn plan(
     let lanes: Vec<_> = (0..flows.len())
         .map(|n| lanes(&writer.nodes, flows, order, n))
         .collect();
-    let detached_from_clock = detached_from_clock(writer, subtopologies, due_work_nodes, |n| lanes[n].len() == 1);
+    let detached_from_clock = detached_from_clock(writer, subtopologies, time, |n| lanes[n].len() == 1);
     let nodes = &writer.nodes;
     let clock = |index: usize| {
         let lag_ms = operator_parts(nodes, index).map(|part| flows[part].lag_ms).max()?;

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use crate::topology::{
     TopologyWriter,
-    node::{Node, NodeKind, async_settings, clock_users, parents, store_owner, timing},
+    node::{
+        Node, NodeKind, async_settings, clock_users, dependents, parents, reachable, store_owner, timing, topic_readers,
+    },
     operator::{Output, Span, Time, TopicKind},
 };
 
@@ -45,7 +47,9 @@ pub(crate) struct EventTimeFlow {
     pub(super) sources: BTreeSet<usize>,
     /// Nodes of this sub-topology that hold records back.
     pub(super) delaying_nodes: BTreeSet<usize>,
-    /// Source nodes, of any sub-topology, whose topics the application writes itself.
+    /// Whether the node is the source at which a cycle of an exact topology returns. It counts as an ordinary input.
+    pub(crate) closes_cycle: bool,
+    /// The other source nodes, of any sub-topology, whose topics the application writes itself.
     pub(crate) self_written_sources: BTreeSet<usize>,
 }
 
@@ -54,7 +58,14 @@ pub(crate) struct EventTimeFlow {
 pub(crate) fn derive(writer: &TopologyWriter) -> Vec<Flow> {
     let nodes = &writer.nodes;
     let known = vec![None; nodes.len()];
-    let (mut times, mut flows) = (Times { nodes, known }, Vec::<Flow>::new());
+    let (mut times, mut flows) = (
+        Times {
+            nodes,
+            known,
+            is_exact: writer.event_time.exact,
+        },
+        Vec::<Flow>::new(),
+    );
     for (index, node) in nodes.iter().enumerate() {
         let mut flow = Flow {
             time: times.flow_into(index),
@@ -94,10 +105,24 @@ pub(crate) fn derive(writer: &TopologyWriter) -> Vec<Flow> {
     flows
 }
 
+/// Whether the records of a source cause further records in its topic. If that cycle has several of the user's topics,
+/// it returns at the one that is declared first. The others could be repartition topics.
+fn closes_cycle(nodes: &[Node], source: usize) -> bool {
+    let is_external = |n: usize| nodes[n].topic_kind() == Some(TopicKind::External);
+    let next = |n: usize| match nodes[n].sink_topic() {
+        Some(topic) => topic_readers(nodes, &topic)
+            .filter(|n| *n >= source || !is_external(*n))
+            .collect(),
+        None => dependents(nodes, n),
+    };
+    is_external(source) && reachable(source, next).contains(&source)
+}
+
 /// Time also passes through the output topics that the application reads, so it is derived on demand.
 struct Times<'a> {
     nodes: &'a [Node],
     known: Vec<Option<EventTimeFlow>>,
+    is_exact: bool,
 }
 
 impl Times<'_> {
@@ -109,10 +134,11 @@ impl Times<'_> {
         let node = &nodes[index];
         let is_source = matches!(node.kind, NodeKind::Source { .. });
         let upstream: Vec<usize> = if is_source {
+            flow.closes_cycle = self.is_exact && closes_cycle(nodes, index);
             // Store a provisional flow first. If this topic is part of a cycle, the recursion then ends here.
             self.known[index] = Some(EventTimeFlow {
                 sources: [index].into(),
-                self_written_sources: [index].into(),
+                self_written_sources: (!flow.closes_cycle).then_some(index).into_iter().collect(),
                 ..EventTimeFlow::default()
             });
             let read = node.source_topics();
@@ -136,6 +162,9 @@ impl Times<'_> {
                 flow.sources.extend(from.sources);
                 flow.delaying_nodes.extend(from.delaying_nodes);
             }
+        }
+        if flow.closes_cycle {
+            flow.self_written_sources.clear();
         }
         flow.sources.extend(is_source.then_some(index));
         self.known[index] = Some(flow.clone());

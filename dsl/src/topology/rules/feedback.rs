@@ -1,10 +1,6 @@
 //! Finds the inputs that depend on the topology's own results.
 use super::{Plan, stores::global_reader};
-use crate::topology::{
-    Hazard, Risk, StoreBuilder, TopicRef,
-    analysis::ordering::Conflict,
-    node::{Node, is_internal},
-};
+use crate::topology::{Hazard, Risk, StoreBuilder, TopicRef, analysis::ordering::Conflict, node::is_internal};
 
 pub(super) fn unordered_store(Conflict { store, topics, feeder }: &Conflict) -> Hazard {
     let text = format!(
@@ -19,8 +15,9 @@ pub(super) fn unordered_store(Conflict { store, topics, feeder }: &Conflict) -> 
 }
 
 /// Checks whether the topology itself writes a topic of `source`.
-pub(super) fn own_output(plan: &Plan<'_>, source: &Node, topic: &TopicRef) -> Option<Hazard> {
+pub(super) fn own_output(plan: &Plan<'_>, index: usize, topic: &TopicRef) -> Option<Hazard> {
     let (writer, nodes, name) = (plan.writer, plan.nodes, topic.name());
+    let source = &nodes[index];
     let is_written = nodes.iter().any(|node| node.sink_topic().as_ref() == Some(topic));
     if !writer.event_time.ordered || is_internal(topic) || !is_written {
         return None;
@@ -32,7 +29,18 @@ pub(super) fn own_output(plan: &Plan<'_>, source: &Node, topic: &TopicRef) -> Op
              differ on a backlog; use `stream.select_key(..).join(&table, ..)` instead",
             global_reader(nodes, store)?.name
         )
-    } else if writer.event_time.exact || plan.order.sources.contains(topic) {
+    } else if plan.flows[index].time.closes_cycle {
+        format!(
+            "the topology writes its input topic {name}, and the clock does not wait for those records, so on a backlog they \
+             are processed after later input, after timers have fired and rows have expired, and are late for windows that \
+             have closed; all other records keep their order and the clock"
+        )
+    } else if writer.event_time.exact {
+        format!(
+            "the topology writes and reads the topic {name}, but only repartition topics are ordered, so its records can be \
+             out of order, and timers and windows downstream wait for records of their own partition; use repartition() instead"
+        )
+    } else if plan.order.sources.contains(topic) {
         format!(
             "the topology writes and reads the topic {name}, but only repartition topics are ordered; use repartition() instead"
         )

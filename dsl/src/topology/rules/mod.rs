@@ -56,7 +56,7 @@ pub(super) fn check(plan: &Plan<'_>) -> Vec<Hazard> {
     found.extend(writer.stores.iter().flat_map(|store| stores::rows(plan, store)));
     found.extend((writer.global_stores.iter()).filter_map(|store| stores::unversioned_reads(plan, store)));
     for (index, node) in plan.nodes.iter().enumerate() {
-        found.extend((node.source_topics().iter()).filter_map(|topic| feedback::own_output(plan, node, topic)));
+        found.extend((node.source_topics().iter()).filter_map(|topic| feedback::own_output(plan, index, topic)));
         found.extend(outputs::unordered(plan, index));
         found.extend(outputs::custom_partitioner(plan, index));
     }

@@ -21,10 +21,16 @@ pub(super) fn idle_time(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
         .iter()
         .map(|n| &plan.nodes[*n]);
     let source = sources.find(|source| !source.topic_kind().is_some_and(is_ordered))?;
+    let advice = match source.topic_kind()? {
+        TopicKind::External => "use repartition() instead of writing and reading it",
+        kind if kind.is_round_trip() => {
+            "use `stream.select_key(foreign_key).join(&table, ..)` instead of the foreign-key join"
+        }
+        _ => "use EventTime::ordered()",
+    };
     let text = format!(
         "close_when_idle cannot advance its time: it is downstream of the unordered topic {}, which can be empty while \
-         the tasks that write it lag; use EventTime::ordered(), which orders repartition topics but not output topics or \
-         those of foreign-key joins, or remove close_when_idle",
+         the tasks that write it lag; {advice}, or remove close_when_idle",
         source.source_topics().first()?.full_name("<application>")
     );
     Some(Hazard::error(&plan.nodes[index].name, text))

@@ -1,0 +1,113 @@
+//! An exact topology that writes to its own input keeps its other checks and its clock.
+use millstream::prelude::*;
+
+use super::{
+    backlog::{Input, cluster, count, on_cluster, read, record, write},
+    implied::exact,
+    own_results::{decide, orders},
+};
+use crate::support::site::MINUTE;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accepting_a_cycle_does_not_accept_a_race() {
+    let topology = exact(|b| {
+        b.accept(Risk::Feedback);
+        decide(b).to("in");
+    });
+    assert_eq!(count(&on_cluster(&topology, &orders(), "in").await, "accepted"), 300);
+    assert!(topology.warnings().is_empty());
+}
+
+#[test]
+fn a_race_that_no_topic_can_remove_is_a_warning_beside_a_cycle() {
+    let managers = |output: &str| {
+        exact(|b| {
+            b.accept(Risk::Feedback);
+            let staff = b.table::<String, String>("in");
+            let reports = staff
+                .to_stream()
+                .filter_map(|name, manager| Some((manager.clone()?, name.clone())));
+            reports.join(&staff, |name, _| name.clone()).to(output);
+        })
+    };
+    let warnings = managers("in").warnings().concat();
+    assert!(
+        warnings.contains("meet in the store") && warnings.contains("cycles.rs"),
+        "{warnings}"
+    );
+    assert!(managers("out").warnings().is_empty());
+}
+
+fn expired(cases: &KStream<String, String>) -> KStream<String, String> {
+    let opened = cases.filter(|_, event| event == "opened");
+    opened.process_keyed("open", |_: &mut bool, event, out| match event {
+        KeyedEvent::Record(_) => out.timer_in("expire", hours(1)),
+        KeyedEvent::Timer(_) => out.emit("expired".to_owned()),
+    })
+}
+
+fn cases() -> Input {
+    (0..30).map(|n| record("in", n, "opened", n)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_fire_in_every_partition_if_the_output_is_the_input_topic() {
+    let topology = exact(|b| {
+        b.accept(Risk::Feedback);
+        expired(&b.stream("in")).to("in");
+    });
+    let input = [cases(), vec![record("in", "last", "opened", 120 * MINUTE)]].concat();
+    assert_eq!(count(&on_cluster(&topology, &input, "in").await, "expired"), 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timers_fire_without_input_if_the_output_is_the_input_topic() {
+    let topology = exact(|b| {
+        b.accept(Risk::Feedback);
+        b.event_time(EventTime::default().max_delay(millis(50)).close_when_idle(millis(200)));
+        expired(&b.stream("in")).to("in");
+    });
+    let env = cluster();
+    write(&env, &cases());
+    let app = env.start(env.app(), topology).await;
+    env.until("all cases expire", || count(&read(&env, "in"), "expired") == 30)
+        .await;
+    env.close(app).await.unwrap();
+}
+
+#[test]
+fn the_risk_of_a_cycle_says_what_is_lost() {
+    let builder = StreamsBuilder::exact();
+    builder.event_time(EventTime::default().close_when_idle(minutes(1)));
+    expired(&builder.stream("in")).to("in");
+    let error = builder.build().unwrap_err();
+    let [violation] = &error.violations[..] else {
+        panic!("{error}")
+    };
+    assert!(
+        violation.message.contains("the clock does not wait for those records"),
+        "{error}"
+    );
+}
+
+/// With the shared clock, the windows would close before the first task has filled `checks`.
+#[tokio::test(flavor = "multi_thread")]
+async fn windows_after_a_further_topic_of_a_cycle_wait_for_its_records() {
+    let topology = exact(|b| {
+        b.accept(Risk::Feedback);
+        b.event_time(EventTime::default().max_delay(millis(1)));
+        b.stream::<String, String>("in")
+            .filter(|_, event| event == "opened")
+            .to("checks");
+        let windows = b
+            .stream::<String, String>("checks")
+            .group_by_key()
+            .windowed_by(TimeWindows::of(minutes(1)).grace(seconds(0)));
+        let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
+        counts
+            .map(|window, _| (window.key.clone(), "counted".to_owned()))
+            .to("in");
+    });
+    let input = (0..200).map(|n| record("in", "case", "opened", n * MINUTE)).collect();
+    assert_eq!(count(&on_cluster(&topology, &input, "in").await, "counted"), 199);
+}
