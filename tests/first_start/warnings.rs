@@ -148,3 +148,30 @@ async fn sink_with_another_target_gets_a_warning() {
         assert_eq!(lines_with("the target of a sink has changed").len(), warnings);
     }
 }
+
+#[test]
+fn lookup_that_misses_a_row_only_for_its_lead_time_gets_a_warning() {
+    if rerun_in_child_process(
+        "warnings::lookup_that_misses_a_row_only_for_its_lead_time_gets_a_warning",
+        1,
+    ) {
+        return;
+    }
+    log::start_capture();
+    let builder = StreamsBuilder::exact();
+    let customers = builder.versioned_global_table::<String, i64>("customers", seconds(5));
+    let orders = builder.stream::<String, i64>("orders");
+    orders
+        .join_global(&customers, |key, _| key.clone(), |order, _| *order)
+        .to("out");
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+    driver.pipe_at("customers", "ann".to_owned(), 1_i64, 10_000).unwrap();
+    for (customer, time, warnings) in [("ann", 9_000, 0), ("bob", 11_000, 0), ("ann", 11_000, 1)] {
+        driver.pipe_at("orders", customer.to_owned(), 1_i64, time).unwrap();
+        assert_eq!(
+            lines_with("still in its lead time").len(),
+            warnings,
+            "{customer} at {time}"
+        );
+    }
+}

@@ -67,6 +67,7 @@ pub(crate) struct Warnings {
     pub(crate) reports_jumps: Cell<bool>,
     drops: RefCell<Vec<DropWarning>>,
     expired_lookups: RefCell<Throttle>,
+    early_lookups: RefCell<Throttle>,
     jumps: RefCell<Throttle>,
     last_jump: RefCell<Option<(i64, InputPosition)>>,
 }
@@ -151,6 +152,17 @@ impl TaskContext {
                 message,
                 format!("task {}, store {store}, {}", self.task_id(), self.position()),
             );
+        }
+    }
+
+    /// Counts a lookup in a versioned global table that has found nothing only because of the lead time.
+    #[cold]
+    pub(crate) fn count_early_lookup(&self, join: &str) {
+        if let Some(count) = self.warnings.early_lookups.borrow_mut().add(self.real_time_ms()) {
+            let message = "records found no row in a versioned global table, because the first version of their key was still \
+                           in its lead time; if rows must apply immediately, use `stream.select_key(..).join(&builder.table(..), ..)`";
+            let place = format!("task {}, {join}, {}", self.task_id(), self.position());
+            repeats::warn_times(count, message, place);
         }
     }
 

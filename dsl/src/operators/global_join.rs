@@ -25,11 +25,11 @@ struct GlobalRows<KT, VT> {
     node: Arc<str>,
     key: SharedSerde<KT>,
     table: Rc<dyn ValueGetter<KT, VT>>,
-    is_versioned: bool,
+    lead_ms: Option<i64>,
 }
 impl<KT, VT> GlobalRows<KT, VT> {
     fn get(&self, cx: &TaskContext, key: &KT, timestamp: i64) -> Result<Option<VT>, Box<ProcessError>> {
-        if self.is_versioned && cx.versions.may_be_missing_at(timestamp) {
+        if self.lead_ms.is_some() && cx.versions.may_be_missing_at(timestamp) {
             let message = format!(
                 "an operator has moved a record to the time {timestamp}, for which the global table may still lack a version; \
                  repartition before the join, so that the record can wait"
@@ -41,7 +41,13 @@ impl<KT, VT> GlobalRows<KT, VT> {
             ));
         }
         let _keys = NormalizedKeys::when(cx.exact_rules.is_exact);
-        Ok(self.table.get_as_of(cx, key, None, timestamp)?.map(|(value, _)| value))
+        let row = self.table.get_as_of(cx, key, None, timestamp)?;
+        if let (None, Some(lead_ms), true) = (&row, self.lead_ms, cx.exact_rules.is_exact)
+            && let Ok(Some(_)) = self.table.get_as_of(cx, key, None, timestamp.saturating_add(lead_ms))
+        {
+            cx.count_early_lookup(&self.node);
+        }
+        Ok(row.map(|(value, _)| value))
     }
 }
 
@@ -383,7 +389,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         let mut builder = self.builder.borrow_mut();
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
-        let (store, is_versioned) = (table.store.clone(), table.is_versioned);
+        let (store, lead_ms, is_versioned) = (table.store.clone(), table.lead_ms, table.lead_ms.is_some());
         let history = if is_versioned && !is_left_join {
             History::DropsOld
         } else {
@@ -403,7 +409,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                         node,
                         key: key.clone(),
                         table: getter(scope)?,
-                        is_versioned,
+                        lead_ms,
                     }),
                     joiner: joiner.clone(),
                     children: scope.children()?,

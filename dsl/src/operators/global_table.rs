@@ -81,7 +81,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         if topic.is_none() {
             builder.violation(&self.name, "a global table must be read from one topic");
         }
-        let (getter, is_versioned) = (self.planned.plan.view().factory, self.planned.store.lead_ms.is_some());
+        let (getter, lead_ms) = (self.planned.plan.view().factory, self.planned.store.lead_ms);
         let (planned, source, make_source) = (self.planned, self.source, self.make_source);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(topic) = &topic else { return };
@@ -94,7 +94,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
             store: self.store,
             key_serde: self.key,
             getter,
-            is_versioned,
+            lead_ms,
             queryable: materialized.name.clone(),
         }
     }

@@ -16,7 +16,8 @@ pub struct GlobalKTable<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key_serde: SharedSerde<K>,
     pub(crate) getter: GetterFactory<K, V>,
-    pub(crate) is_versioned: bool,
+    /// The lead time of a versioned table.
+    pub(crate) lead_ms: Option<i64>,
     pub(crate) queryable: Option<Arc<str>>,
 }
 
@@ -26,7 +27,7 @@ impl<K, V> Clone for GlobalKTable<K, V> {
             store: self.store.clone(),
             key_serde: self.key_serde.clone(),
             getter: self.getter.clone(),
-            is_versioned: self.is_versioned,
+            lead_ms: self.lead_ms,
             queryable: self.queryable.clone(),
         }
     }
@@ -102,7 +103,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
             store: self.store.clone(),
             key_serde: self.key_serde.clone(),
             getter: Arc::new(move |scope| Ok(derived(rows(scope)?, |_, _, row| Ok(with_timestamp_in_value(row))))),
-            is_versioned: self.is_versioned,
+            lead_ms: self.lead_ms,
             queryable: self.queryable.clone(),
         }
     }

@@ -118,7 +118,11 @@ pub(crate) fn no_serde(type_name: &str) -> String {
     let choose = format!("call `builder.default_serde::<{name}>(json())` first");
     let advice = match path.split("::").next() {
         Some("millstream_dsl") if name.starts_with("Windowed<") => {
-            "pass a `TimeWindowedSerde` or `SessionWindowedSerde` in the operator's options".to_owned()
+            let key = name.strip_prefix("Windowed").unwrap_or_default();
+            format!(
+                "call `builder.default_serde::<{name}>(millstream::dsl::serde::TimeWindowedSerde::new({key}::default_serde(), \
+                 size_ms))` first, or the same with `SessionWindowedSerde::new({key}::default_serde())` for sessions"
+            )
         }
         Some("alloc" | "core" | "std" | "millstream_dsl") => choose,
         _ if !path.starts_with(char::is_alphabetic) => choose,

@@ -1,5 +1,6 @@
 //! Topologies of `StreamsBuilder::exact()`.
 
+mod advice;
 mod backlog;
 mod broker_time;
 mod custom_windows;

@@ -131,8 +131,9 @@ pub(super) fn unversioned_reads(plan: &Plan<'_>, store: &StoreBuilder) -> Option
     let reader = global_reader(plan.nodes, store).filter(|_| store.lead_ms.is_none())?;
     let topic = store.source_changelog.as_ref()?;
     let text = format!(
-        "it sees the rows of {topic} as they are at the time of processing, so results differ on a backlog; join with \
-         `builder.versioned_global_table({topic:?}, seconds(5))`"
+        "it sees the rows of {topic} as they are at the time of processing, so results differ on a backlog; use \
+         `stream.select_key(..).join(&builder.table({topic:?}), ..)`, or, for rules that take effect only some time after they \
+         are written, `builder.versioned_global_table({topic:?}, seconds(5))`"
     );
     Some(Hazard::if_exact(&reader.name, text).unless_accepted(Risk::UnversionedGlobalTable))
 }

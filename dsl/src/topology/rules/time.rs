@@ -47,7 +47,7 @@ pub(super) fn undeclared_hold(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
     let text = format!(
         "{processor} may forward records with earlier timestamps, so {target} follows only the records of its own partition and its \
          results can differ on a backlog; declare how old they can be with Processing::hold, which is \
-         .hold(Duration::ZERO) if the processor keeps the timestamps"
+         .hold(seconds(0)) if the processor keeps the timestamps"
     );
     Some(Hazard::new(&plan.nodes[index].name, text))
 }
