@@ -1,10 +1,11 @@
 //! The terminal `to` operator, which writes a stream to a topic.
-use std::sync::Arc;
+use std::{any::TypeId, sync::Arc};
 
 use crate::{
     engine::BoxError,
+    serde::CheckedSerde,
     stream::{KStream, Outgoing, Produced, Relay, SinkOptions, TopicFn, sink_factory, topic_of_pair},
-    topology::{Operator, SinkTarget, Step, TopologyWriter, is_always_null},
+    topology::{Operator, SinkTarget, Step, TopologyWriter, is_always_null, shared_outputs::SharedOutput},
 };
 
 use super::{merge::pass_through, repartition::output_repartition};
@@ -13,7 +14,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Writes the records to a topic: `to("topic")`, or with options `Produced::topic(..)`.
     ///
     /// If the key may have changed, an [exact](crate::stream::StreamsBuilder::exact) topology first repartitions the
-    /// serialized records, so that those of one key stay in order.
+    /// serialized records, so that those of one key stay in order. All calls of `to` for that topic share this
+    /// repartition, if they have the same key type.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -118,23 +120,29 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             (Some(_), description) => SinkTarget::Dynamic(description.into()),
         };
         let operator = Operator::output(&target, produced.takes_history);
-        let options = SinkOptions {
-            key,
-            value,
-            reuse_key_bytes,
-            topic: produced.topic,
-            topic_fn,
-            partitioner: produced.partitioner,
+        let key = if is_relayed {
+            CheckedSerde::for_computed_keys(key)
+        } else {
+            key
         };
+        let options = || SinkOptions {
+            key: key.clone(),
+            value: value.clone(),
+            reuse_key_bytes,
+            topic: produced.topic.clone(),
+            topic_fn: topic_fn.clone(),
+            partitioner: produced.partitioner.clone(),
+        };
+        let shared = (builder.event_time.exact && topic_fn.is_none()).then(|| Relay::of(&name, options(), true));
         let (parent, factory) = if is_relayed {
-            let relay = Relay::of(&name, options);
+            let relay = Relay::of(&name, options(), false);
             let (sink, filter) = (relay.second_sink.clone(), pass_through::<K, V>());
             (
                 output_repartition(&mut builder, (&name, self.node), filter, relay),
                 sink,
             )
         } else {
-            (self.node, sink_factory(options))
+            (self.node, sink_factory(options()))
         };
         let is_rekeyed = self.is_scattered() && !is_relayed;
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -146,6 +154,15 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 writer.rekeyed_outputs.insert(topic.clone());
             }
         };
-        builder.add(&[parent], name, Step::Other, write);
+        let sink = builder.add(&[parent], name, Step::Other, write);
+        builder.outputs.extend(shared.map(|relay| SharedOutput {
+            topic: produced.topic.clone(),
+            sink,
+            repartition: is_relayed.then_some(parent),
+            class: (TypeId::of::<K>(), produced.takes_history),
+            first_sink: relay.first_sink,
+            source: relay.source,
+            second_sink: relay.second_sink,
+        }));
     }
 }

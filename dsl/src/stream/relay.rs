@@ -17,7 +17,7 @@ use crate::{
         Receiver, Record, SourceFactory, TaskContext, port,
     },
     serde::{
-        Assurance, BytesSerde, CheckedSerde, KeyBytes, OptionSerde, Serde, SerdeContext, SerdeError, TopicSerdes,
+        Assurance, BytesSerde, KeyBytes, OptionSerde, Serde, SerdeContext, SerdeError, TopicSerdes,
         framing::{Malformed, Reader, put_field},
         read_at,
     },
@@ -36,18 +36,19 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Splits the sink `name`, whose keys the topology has computed.
-    pub(crate) fn of<K: 'static, V: 'static>(name: &Arc<str>, mut options: SinkOptions<K, V>) -> Self {
-        options.key = CheckedSerde::for_computed_keys(options.key);
-        Self::of_any(name, Arc::new(options))
+    /// Splits the sink `name`. The sinks that share a topic always need the header, because the second sink knows only
+    /// the serdes of one of them.
+    pub(crate) fn of<K: 'static, V: 'static>(name: &Arc<str>, options: SinkOptions<K, V>, is_shared: bool) -> Self {
+        Self::of_any(name, Arc::new(options), is_shared)
     }
 
-    fn of_any(name: &Arc<str>, sink: Arc<dyn AnySink>) -> Self {
+    fn of_any(name: &Arc<str>, sink: Arc<dyn AnySink>, is_shared: bool) -> Self {
+        let needs_header = is_shared || sink.needs_header();
         let bytes = || Arc::new(OptionSerde::new(BytesSerde));
         Self {
-            first_sink: Arc::new(FirstSinkFactory(name.clone(), sink.clone())),
+            first_sink: Arc::new(FirstSinkFactory(name.clone(), sink.clone(), needs_header)),
             source: source_factory::<Bytes, Bytes>(bytes(), bytes(), TimestampExtractor::Record),
-            second_sink: Arc::new(SecondSinkFactory(sink)),
+            second_sink: Arc::new(SecondSinkFactory(sink, needs_header)),
         }
     }
 }
@@ -55,7 +56,7 @@ impl Relay {
 /// The options of a sink of any types.
 trait AnySink: NodeFactory {
     fn needs_header(&self) -> bool;
-    fn first_sink(&self, scope: &NodeScope<'_>, name: &Arc<str>) -> AnyPort;
+    fn first_sink(&self, scope: &NodeScope<'_>, name: &Arc<str>, needs_header: bool) -> AnyPort;
     fn typed_sink(&self, scope: &NodeScope<'_>) -> Box<dyn TypedSink>;
 }
 
@@ -76,9 +77,9 @@ impl<K: 'static, V: 'static> AnySink for SinkOptions<K, V> {
         chooses || !ignores_topic(&*self.key) || !ignores_topic(&*self.value)
     }
 
-    fn first_sink(&self, scope: &NodeScope<'_>, name: &Arc<str>) -> AnyPort {
+    fn first_sink(&self, scope: &NodeScope<'_>, name: &Arc<str>, needs_header: bool) -> AnyPort {
         let mut sink = self.open(scope);
-        sink.output.relay_for(name, self.needs_header());
+        sink.output.relay_for(name, needs_header);
         port(sink)
     }
 
@@ -123,24 +124,24 @@ fn unreadable(name: &Arc<str>, read: Result<Result<(), SerdeError>, Box<ProcessE
     }
 }
 
-struct FirstSinkFactory(Arc<str>, Arc<dyn AnySink>);
+struct FirstSinkFactory(Arc<str>, Arc<dyn AnySink>, bool);
 
 impl NodeFactory for FirstSinkFactory {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
-        Ok(self.1.first_sink(scope, &self.0))
+        Ok(self.1.first_sink(scope, &self.0, self.2))
     }
     fn serdes(&self) -> Option<TopicSerdes> {
         self.1.serdes()
     }
 }
 
-struct SecondSinkFactory(Arc<dyn AnySink>);
+struct SecondSinkFactory(Arc<dyn AnySink>, bool);
 
 impl NodeFactory for SecondSinkFactory {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
         Ok(port(SecondSink {
             typed: self.0.typed_sink(scope),
-            needs_header: self.0.needs_header(),
+            needs_header: self.1,
         }))
     }
     fn serdes(&self) -> Option<TopicSerdes> {

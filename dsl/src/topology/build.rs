@@ -2,11 +2,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
+    BuildError, Builder, GraphId, Risk, SourceTopics, Topology, TopologyWriter,
     attempt::Attempt,
     direct_branches::{self, Branch, WriteTopic},
     node::{ancestors, async_settings, descendants},
-    optimize, round_trips,
+    optimize, round_trips, shared_outputs,
 };
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
@@ -26,16 +26,21 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     };
     merge_sources(builder);
     optimize::optimize(builder, &mut writer);
-    let attempt = |topics: &[&Branch<WriteTopic>]| {
+    let attempt = |builder: &Builder, topics: &[&Branch<WriteTopic>]| {
         round_trips::choose(&|round_trips| {
             let mut writer = writer.clone();
             writer.round_trips = round_trips;
             write(builder, writer, topics)
         })
     };
-    let mut best = attempt(&[]);
+    let mut best = attempt(builder, &[]);
+    // A topology that builds keeps its topics, because records may wait in them.
+    let accepts_any_order = builder.accepted.contains(&Risk::OutputOrder);
+    if !best.errors.is_empty() && !accepts_any_order && shared_outputs::share(builder) {
+        best = attempt(builder, &[]);
+    }
     if builder.event_time.exact && best.races() > 0 {
-        best = direct_branches::repartition(builder, best, attempt);
+        best = direct_branches::repartition(builder, best, |topics| attempt(builder, topics));
     }
     best.into_result(builder)
 }

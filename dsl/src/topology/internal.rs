@@ -74,6 +74,7 @@ pub(crate) struct Builder {
     pub(crate) stream_sources: Vec<StreamSource>,
     /// The edges on which an exact topology may add a repartition topic.
     pub(crate) branches: Vec<Branch<PrepareTopic>>,
+    pub(crate) outputs: Vec<super::shared_outputs::SharedOutput>,
 }
 
 impl Builder {

@@ -37,6 +37,7 @@ mod risk;
 mod round_trips;
 mod rules;
 mod serdes;
+pub(crate) mod shared_outputs;
 mod source_errors;
 mod source_table;
 mod store;

@@ -18,6 +18,7 @@ mod rejections;
 mod requests;
 mod retractions;
 mod sequential;
+mod shared_outputs;
 mod skipped_rows;
 mod values;
 mod waits;

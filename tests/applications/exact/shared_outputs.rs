@@ -1,0 +1,71 @@
+//! Under `exact()`, the sinks of one topic share one repartition topic.
+use millstream::prelude::*;
+
+use super::{
+    backlog::{Input, Output, catch_up, cluster, internal_topics, on_cluster, on_driver, read, record, write},
+    implied::exact,
+};
+
+/// Each record has three items, which go to five keys.
+fn baskets() -> Input {
+    (0..100).map(|n| record("in", n, &(n % 5).to_string(), n)).collect()
+}
+
+fn verdicts(builder: &StreamsBuilder) {
+    let items = |n: &String, key: &String| ["long", "ok", "longer"].map(|item| (key.clone(), format!("{item} {n:>2}")));
+    let mut branches = builder.stream::<String, String>("in").flat_map(items).split();
+    branches.branch(|_, item| item.len() > 5).to("out");
+    // The sinks need not have the same type.
+    branches
+        .default_branch()
+        .map_values(|item| item.clone().into_bytes())
+        .to("out");
+}
+
+fn expected() -> Output {
+    let items = |key: i64| {
+        (0..100)
+            .filter(move |n| n % 5 == key)
+            .flat_map(|n| ["long", "ok", "longer"].map(|item| format!("{item} {n:>2}")))
+    };
+    (0..5).map(|key| (key.to_string(), items(key).collect())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn branches_write_one_topic_in_order_after_a_key_change() {
+    let topology = exact(verdicts);
+    assert_eq!(internal_topics(&topology), 1);
+    assert_eq!(on_driver(&topology, &baskets()), expected());
+    assert_eq!(on_cluster(&topology, &baskets(), "out").await, expected());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_without_a_key_change_uses_the_topic_of_another() {
+    let topology = exact(|b| {
+        let input = b.stream::<String, String>("in");
+        input.to("out");
+        input.map(|key, value| (value.clone(), format!("from {key}"))).to("out");
+    });
+    assert_eq!(internal_topics(&topology), 1);
+    let output = on_cluster(&topology, &baskets(), "out").await;
+    assert_eq!(output["2"][..3], ["2", "from 2", "from 7"]);
+    assert_eq!(output, on_driver(&topology, &baskets()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_accepts_any_order_keeps_its_topics() {
+    let accepted = exact(|b| {
+        b.accept(Risk::OutputOrder);
+        verdicts(b);
+    });
+    assert_eq!(internal_topics(&accepted), 2);
+    // Once they are drained, it can drop the risk.
+    let (env, input) = (cluster(), baskets());
+    write(&env, &input[..50]);
+    catch_up(&env, &accepted).await;
+    write(&env, &input[50..]);
+    catch_up(&env, &exact(verdicts)).await;
+    for (key, values) in read(&env, "out") {
+        assert_eq!((values.len(), &values[30..]), (60, &expected()[&key][30..]));
+    }
+}
