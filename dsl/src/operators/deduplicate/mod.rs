@@ -7,9 +7,12 @@ mod stage;
 
 use std::{sync::Arc, time::Duration};
 
-use self::graph::{Deduplication, Scope, id_store, record_serdes};
+use self::{
+    graph::{Deduplication, Scope, id_store, record_serdes},
+    stage::RecordId,
+};
 use crate::{
-    serde::{DefaultSerde, NormalizedKeys, write_key},
+    serde::{DefaultSerde, normalized, write_key},
     stream::{KStream, Named},
     table::faults,
     window::whole_millis,
@@ -132,10 +135,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         let mut builder = self.builder.borrow_mut();
         let name = builder.name_or(named.name(), "KSTREAM-DEDUPLICATE-");
-        let (id, is_exact) = (
-            builder.resolve_serde(&name, Some(&I::default_serde()), None),
-            builder.event_time.exact,
-        );
+        let id = builder.resolve_serde(&name, Some(&I::default_serde()), None);
+        let is_exact = builder.event_time.exact;
         let last_store = if is_per_key { "per-key-store" } else { "by-id-store" };
         let first = id_store(&mut builder, &name, &id, within);
         let stores = ["store", "by-key-store", last_store].map(|suffix| {
@@ -145,7 +146,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         });
         let scope = if is_per_key {
             Scope::Key(builder.resolve_serde(&name, None, self.key_serde.as_ref()))
-        } else if is_exact {
+        } else if builder.event_time.exact {
             let (id, serdes) = (
                 id.clone(),
                 record_serdes(&mut builder, &name, self, self.repartition_required),
@@ -161,9 +162,17 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let deduplication = Deduplication {
             name,
             id: Arc::new(move |node, key, value| {
-                let (found, mut bytes, _keys) = (by(key, value), Vec::new(), NormalizedKeys::when(is_exact));
-                let has_id = write_key(&*id, &found, &mut bytes);
-                Ok(has_id.map_err(|e| faults::write("ID", node, e))?.then_some(bytes))
+                let serialize = |value: &I| {
+                    let mut bytes = Vec::new();
+                    let has_id = write_key(&*id, value, &mut bytes).map_err(|e| faults::write("ID", node, e));
+                    has_id.map(|has_id| has_id.then_some(bytes))
+                };
+                let given = by(key, value);
+                let (id, earlier) = match is_exact.then(|| normalized(&*id, &given)).flatten() {
+                    Some(normal) => (serialize(&normal)?, serialize(&given)?),
+                    None => (serialize(&given)?, None),
+                };
+                Ok(RecordId { id, earlier })
             }),
             within_ms: whole_millis(within),
             scope,

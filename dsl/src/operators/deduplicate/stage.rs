@@ -14,8 +14,14 @@ use crate::{
 
 type Result<T> = std::result::Result<T, Box<ProcessError>>;
 
-/// Returns the serialized ID of a record, or `None` if it is null.
-pub(super) type IdOf<K, V> = Arc<dyn Fn(&Arc<str>, &K, &V) -> Result<Option<Vec<u8>>> + Send + Sync>;
+pub(super) struct RecordId {
+    /// The serialized ID, or `None` if it is null.
+    pub(super) id: Option<Vec<u8>>,
+    /// The other bytes under which an earlier release has stored an ID with `-0.0` or an unusual NaN.
+    pub(super) earlier: Option<Vec<u8>>,
+}
+
+pub(super) type IdOf<K, V> = Arc<dyn Fn(&Arc<str>, &K, &V) -> Result<RecordId> + Send + Sync>;
 
 /// The store of a stage, with the IDs of all keys of its task.
 pub(super) struct LocalIds {
@@ -77,7 +83,13 @@ impl<K, V> Stage<K, V> {
     }
 
     fn process(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let id = cx.call(&self.node, || (self.id)(&self.node, record.key, record.value))??;
+        let RecordId { id, earlier } = cx.call(&self.node, || (self.id)(&self.node, record.key, record.value))??;
+        if let Some(earlier) = &earlier
+            && self.local.ids.original(earlier, record.timestamp)?.is_some()
+            && !has_passed(record.headers, self.local.ids.store.name())
+        {
+            return Ok(());
+        }
         if let Some(id) = &id
             && !self.admit(cx, id, &record)?
         {

@@ -181,6 +181,9 @@ const OPERATORS: &[(&str, Operator)] = &[
             .flat_map_values(|list| Some(list.as_ref()?.first()?.0.clone()))
     }),
     ("key", as_key),
+    ("deduplicate", |b| {
+        samples(b, "other").deduplicate(|key, _| key.clone(), minutes(1))
+    }),
 ];
 
 /// Writes 1 for each right result and 0 for a wrong one.

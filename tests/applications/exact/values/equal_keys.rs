@@ -140,6 +140,27 @@ fn a_computed_negative_zero_finds_the_row_of_zero() {
     }
 }
 
+fn once(builder: &StreamsBuilder) {
+    let numbers = builder.stream::<String, i64>("in");
+    numbers
+        .deduplicate(|_, n| (*n as f64 / 10.0).round(), days(1))
+        .to("out");
+}
+
+#[tokio::test]
+async fn equal_ids_are_duplicates_and_stored_ids_keep_counting() {
+    for (is_first_exact, second_input) in [(true, 3), (false, -4)] {
+        let env = TestEnv::new(&["in", "out"], 1);
+        env.write("in", [("a", -3, ago(HOUR))]);
+        env.run(if is_first_exact { exact(&once) } else { topology(once) })
+            .await
+            .unwrap();
+        env.write("in", [("b", second_input, ago(HOUR) + 1), ("c", 20, ago(HOUR) + 2)]);
+        env.run(exact(&once)).await.unwrap();
+        assert_eq!(env.read("out"), [("a".to_owned(), -3), ("c".to_owned(), 20)]);
+    }
+}
+
 /// A serde that ignores the normalization writes the state as earlier releases did.
 struct Unnormalized;
 
