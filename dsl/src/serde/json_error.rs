@@ -32,8 +32,8 @@ const VALUE_KINDS: [&str; 9] = [
 ];
 /// Prefixes of messages that name a field of the type.
 const FIELD_NAME_PREFIXES: [&str; 2] = ["missing field ", "duplicate field "];
-/// A JSON key that is not the name of any struct field. `is_field` renames an entry to this key.
-const UNKNOWN_KEY: &str = "\u{1}";
+/// Turns a key into one that is not the name of any struct field. It has two characters, so that it is no `char` either.
+const UNKNOWN_SUFFIX: &str = "\u{1}\u{1}";
 
 #[cold]
 pub(super) fn serialize_error(error: &serde_json::Error) -> SerdeError {
@@ -140,22 +140,26 @@ fn failing_field_path(text: &[u8], locate: Locate<'_>) -> Option<String> {
 /// The error path does not distinguish the two, so this renames the entry and deserializes again. If the entry was a
 /// struct field, deserialization now succeeds or reports a missing field. If it was a map entry, it fails as before.
 fn is_field(text: &[u8], parents: &[&Segment], key: &str, locate: Locate<'_>) -> Option<bool> {
-    let mut whole: Value = serde_json::from_slice(text).ok()?;
-    let mut node = &mut whole;
-    for parent in parents {
-        node = match parent {
-            Segment::Seq { index } => node.get_mut(*index)?,
-            Segment::Map { key } => node.get_mut(key)?,
-            Segment::Enum { .. } | Segment::Unknown => return None,
-        };
-    }
-    let object = node.as_object_mut()?;
-    let value = object.remove(key)?;
-    // Remove the other entries, so that none of them fails first.
-    object.clear();
-    object.insert(UNKNOWN_KEY.to_owned(), value);
-    Some(match locate(whole.to_string().as_bytes()) {
-        None => true,
+    let locate_as = |name: &str| {
+        let mut whole: Value = serde_json::from_slice(text).ok()?;
+        let mut node = &mut whole;
+        for parent in parents {
+            node = match parent {
+                Segment::Seq { index } => node.get_mut(*index)?,
+                Segment::Map { key } => node.get_mut(key)?,
+                Segment::Enum { .. } | Segment::Unknown => return None,
+            };
+        }
+        let object = node.as_object_mut()?;
+        let value = object.remove(key)?;
+        // Remove the other entries, so that none of them fails first.
+        object.clear();
+        object.insert(name.to_owned(), value);
+        Some(locate(whole.to_string().as_bytes()))
+    };
+    Some(match locate_as(&format!("{key}{UNKNOWN_SUFFIX}"))? {
+        // `Value` also drops duplicate keys, so the new name must be what has removed the error.
+        None => locate_as(key)?.is_some(),
         // Only a missing field in this object proves that it is a struct. Any other error may come from a map entry, or
         // from an earlier part of the document.
         Some(Failure { error, path }) => {
@@ -226,6 +230,18 @@ mod tests {
                 !["secret", "999", "77", "9.50"].iter().any(|part| error.contains(part)),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn a_map_key_is_not_taken_for_a_field() {
+        let duplicate = r#"{"town": "", "items": [], "prices": {"secret": "x", "secret": 1}}"#;
+        let too_long = json::<BTreeMap<char, i64>>().deserialize(br#"{"secret": 1}"#);
+        for error in [
+            error_text(duplicate),
+            too_long.err().map(|e| e.to_string()).unwrap_or_default(),
+        ] {
+            assert!(error.contains("*`") && !error.contains("secret"), "{error}");
         }
     }
 
