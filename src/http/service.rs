@@ -10,7 +10,6 @@ use axum::{
     routing::{get, post},
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
-use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -32,6 +31,7 @@ use crate::{
     client::Requester,
     error::{Error, ErrorKind, Result},
     handle::StreamsHandle,
+    streams::SyncFuture,
 };
 
 /// The limit on concurrent connections. Further clients wait.
@@ -253,8 +253,7 @@ impl HttpService {
         self.accepting(listener).await
     }
 
-    /// Returns a boxed future, so that the HTTP server is compiled here and not in the caller's crate.
-    fn accepting(self, listener: TcpListener) -> BoxFuture<'static, Result<()>> {
+    fn accepting(self, listener: TcpListener) -> SyncFuture<Result<()>> {
         Box::pin(self.accept(listener))
     }
 

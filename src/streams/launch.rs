@@ -1,15 +1,10 @@
 //! Starts an instance. Settings and topics are validated first, so that an invalid setup fails immediately.
-//!
-//! The body of an `async fn` is compiled in each crate that awaits it. Public ones with a large body therefore await a
-//! boxed future, which is compiled here.
 use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
-use futures::future::BoxFuture;
-
-use super::{CloseOptions, KafkaStreams, KafkaStreamsBuilder};
+use super::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, SyncFuture};
 use crate::{
     application_scope,
     client::Progress,
@@ -77,14 +72,14 @@ impl KafkaStreamsBuilder {
         self.plan(Arc::new(cluster), topology).await
     }
 
-    fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> BoxFuture<'static, Result<DeploymentPlan>> {
+    fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> SyncFuture<Result<DeploymentPlan>> {
         Box::pin(self.with_startup(cluster, topology, |startup, admin, clock| {
             let steps = Steps::new(move || clock.now(), async |timer| startup.dry_run(timer, admin).await);
             complete(steps, &AtomicBool::new(false))
         }))
     }
 
-    fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> BoxFuture<'static, Result<KafkaStreams>> {
+    fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> SyncFuture<Result<KafkaStreams>> {
         Box::pin(async {
             let app = self.create(cluster, topology, Arc::default()).await?;
             let in_time = app.wait_until_joined().await;

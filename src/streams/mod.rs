@@ -10,8 +10,6 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use futures::Stream;
 
-use futures::future::BoxFuture;
-
 use crate::{
     cluster::kafka::Client,
     config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChanges},
@@ -31,6 +29,10 @@ use crate::{
 #[cfg(feature = "http")]
 use crate::queries::Remote;
 pub use crate::runtime::shared::stop_flags::UncaughtAction;
+
+/// The body of an `async fn` is compiled in each crate that awaits it. Public ones with a large body therefore await a
+/// boxed future, which is compiled here. Released programs can rely on those futures being `Send` and `Sync`.
+pub(crate) type SyncFuture<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync>>;
 
 /// Options for closing an instance.
 #[derive(Clone, Copy, Debug)]
@@ -243,7 +245,7 @@ impl KafkaStreams {
         self.stopping(options).await
     }
 
-    fn stopping(self, options: CloseOptions) -> BoxFuture<'static, Result<()>> {
+    fn stopping(self, options: CloseOptions) -> SyncFuture<Result<()>> {
         Box::pin(async move {
             let has_ended = self.state.wait_until(|s| s.state().is_final());
             tokio::select! {
@@ -266,7 +268,7 @@ impl KafkaStreams {
         self.closing(options).await
     }
 
-    fn closing(mut self, options: CloseOptions) -> BoxFuture<'static, Result<()>> {
+    fn closing(mut self, options: CloseOptions) -> SyncFuture<Result<()>> {
         Box::pin(async move {
             self.state.transition_to(State::PendingShutdown);
             let has_ended = |s: &StateMachine| s.state().is_final();

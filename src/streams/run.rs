@@ -7,9 +7,9 @@ use std::{
     },
 };
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
 
-use super::{CloseOptions, KafkaStreamsBuilder, stop_signal};
+use super::{CloseOptions, KafkaStreamsBuilder, SyncFuture, stop_signal};
 use crate::{
     cluster::Cluster,
     dsl::engine::Topology,
@@ -41,12 +41,7 @@ impl KafkaStreamsBuilder {
         self.serve(Arc::new(cluster), topology, options).await
     }
 
-    fn serve(
-        self,
-        cluster: Arc<dyn Cluster>,
-        topology: Topology,
-        options: CloseOptions,
-    ) -> BoxFuture<'static, Result<()>> {
+    fn serve(self, cluster: Arc<dyn Cluster>, topology: Topology, options: CloseOptions) -> SyncFuture<Result<()>> {
         Box::pin(self.serve_until_stopped(cluster, topology, options))
     }
 

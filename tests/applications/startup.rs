@@ -210,3 +210,15 @@ fn duplicate_store_name_is_rejected() {
         "{text}"
     );
 }
+
+/// Released programs can rely on this, and the list of the public API does not show it.
+#[test]
+fn the_futures_of_an_instance_are_send_and_sync() {
+    fn shared<T: Send + Sync>(_: T) {}
+    let _never_called = |app: fn() -> KafkaStreamsBuilder, running: fn() -> KafkaStreams| {
+        let options = millstream::CloseOptions::default();
+        shared((app().start(word_count()), app().start_on(cluster(), word_count())));
+        shared((app().dry_run(word_count()), app().run(word_count(), options)));
+        shared((running().close(options), running().until_stopped()));
+    };
+}
