@@ -23,7 +23,7 @@ pub(crate) fn named<T>(name: impl Into<String>, work: impl FnOnce() -> T) -> T {
 
 /// Runs a step, and prints a line about it at each interval.
 pub(crate) fn reported<T>(step: &str, work: impl FnOnce() -> T) -> T {
-    report_every(INTERVAL, step, |line| println!("{line}"), work)
+    report_every(INTERVAL, step, |line| eprintln!("{line}"), work)
 }
 
 fn report_every<T>(interval: Duration, step: &str, print: impl Fn(String) + Send, work: impl FnOnce() -> T) -> T {

@@ -37,10 +37,15 @@ pub(crate) fn run(options: &Options) -> Result {
     run::run(build()?.args(run::task_arguments()))
 }
 
-/// Builds `simulate` without the features of other packages, which would add RocksDB, librdkafka and Parquet.
 fn build() -> Result<Command> {
-    let mut cargo = run::cargo();
-    cargo.args(["build", "--locked", "--profile=simulation"]);
-    run::run(cargo.args(["--package=millstream-simulation", "--features=mutants"]))?;
+    run::run(&mut cargo("build"))?;
     Ok(Command::new(paths::target().join("simulation/simulate")))
+}
+
+/// Selects `simulate` without the features of other packages, which would add RocksDB, librdkafka and Parquet.
+pub(crate) fn cargo(subcommand: &str) -> Command {
+    let mut cargo = run::cargo();
+    cargo.args([subcommand, "--locked", "--profile=simulation"]);
+    cargo.args(["--package=millstream-simulation", "--features=mutants"]);
+    cargo
 }

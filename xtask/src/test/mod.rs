@@ -13,7 +13,7 @@ use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, Result, built_program, cargo, cargo_for_faults};
 use crate::test_programs::Build;
-use crate::{activity, api, connectors, lean, outside, paths, pipelines, tidy, toolchain, workspace};
+use crate::{activity, api, connectors, lean, outside, paths, pipelines, simulate, tidy, toolchain, workspace};
 
 /// Options of `test`.
 #[derive(Args)]
@@ -95,7 +95,7 @@ const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults clien
     harness kerberos large_state log_identity page producer providers schema_registry secured";
 
 /// Git pathspecs of the test files that the workspace build must include. The excluded files run in other steps.
-const WORKSPACE_TESTS: [&str; 14] = [
+const WORKSPACE_TESTS: [&str; 15] = [
     ":(glob)**/tests/**/*.rs",
     // These have targets with `test = false`.
     "bench/src",
@@ -105,6 +105,7 @@ const WORKSPACE_TESTS: [&str; 14] = [
     "xtask/options",
     "examples",
     "integration-tests/broker/src/main.rs",
+    "integration-tests/simulation/src",
     "integration-tests/src/bin",
     ":!dsl/tests/messages.rs",
     ":!examples/pipelines",
@@ -227,6 +228,8 @@ impl Options {
             Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Connectors => connectors::test(),
             Step::Simulation => {
+                // `cargo xtask simulate` builds the same program with fewer features.
+                run::run(&mut simulate::cargo("check"))?;
                 run::run(&mut optimised_build())?;
                 let results =
                     SIMULATIONS.map(|arguments| run::run(built_program("simulate").args(arguments.split(' '))));

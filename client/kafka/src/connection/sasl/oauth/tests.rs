@@ -57,14 +57,14 @@ fn incomplete_settings_name_what_is_missing() {
             "feature `oidc`"
         }
     };
-    for (pair, cause) in [
+    let without_iam = (!cfg!(feature = "msk-iam")).then_some(((METHOD, MSK_IAM), "feature `msk-iam`"));
+    let cases = [
         ((METHOD, "canary"), "invalid sasl.oauthbearer.method"),
         ((EXTENSIONS, "auth=canary"), "invalid sasl.oauthbearer.extensions"),
         ((URL, "http://127.0.0.1:1"), oidc("client.secret")),
         ((URL, "canary.invalid/token"), oidc("expected an https:")),
-        #[cfg(not(feature = "msk-iam"))]
-        ((METHOD, MSK_IAM), "feature `msk-iam`"),
-    ] {
+    ];
+    for (pair, cause) in cases.into_iter().chain(without_iam) {
         let message = source(&properties(&[pair]), "", None).unwrap_err();
         assert!(message.contains(cause) && !message.contains("canary"), "{message}");
     }
