@@ -37,9 +37,8 @@ use std::time::Duration;
 /// rests at the highest timestamp, or follows the wall clock with `close_when_idle`.
 ///
 /// In strict order under exactly-once, every key gets this output, whatever the instances, speeds, commits and
-/// failures. The partition count affects only input that is out of order within a partition, and ties: work that is due
-/// together, and the records that one record becomes, go by partition after a repartition. The test driver has one
-/// partition, so its ties can differ. If an input is merged with records derived from itself before a repartition, ties
+/// failures. The manual's chapter on exact topologies lists what is undefined or depends on the partition count. Ties go
+/// by partition after a repartition. If an input is merged with records derived from itself before a repartition, they
 /// go first by the order in which those inputs were declared.
 ///
 /// If one record becomes several that take different paths and meet again, their order is deterministic, and with one

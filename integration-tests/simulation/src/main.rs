@@ -90,7 +90,7 @@ fn run_with_operator(options: &Options, mode: Mode) -> bool {
     );
     let (mut runs, mut failed) = (0, 0);
     for seed in first..first + options.seeds {
-        let Some(combination) = Combination::of(seed).filter(|drawn| drawn.has_operator(operator)) else {
+        let Some(combination) = Combination::with_operator(seed, operator) else {
             continue;
         };
         runs += 1;

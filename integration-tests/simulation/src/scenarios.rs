@@ -29,15 +29,15 @@ pub struct Scenario {
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
 pub(super) struct SeedRng {
     numbers: Lcg,
-    /// Whether a test depends on what this seed draws, so that it must not get new choices.
-    pub(super) is_recorded: bool,
+    /// If a test depends on the topology that this seed draws, the number of operators that it chooses from.
+    pub(super) recorded_operators: Option<usize>,
 }
 
 impl SeedRng {
     pub(super) fn new(seed: u64) -> Self {
         let mut draw = Self {
             numbers: Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT),
-            is_recorded: false,
+            recorded_operators: None,
         };
         draw.next_below(2);
         draw

@@ -35,9 +35,10 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
     pub combinations: bool,
     /// With --combinations: run only this mode.
-    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves", "exact", "versions"])]
+    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves", "exact", "versions", "partitions"])]
     pub mode: Option<String>,
-    /// With --combinations: run only the seeds whose topology has this operator, such as join_many.
+    /// With --combinations: run only the seeds whose topology has this operator, such as join_many, or two
+    /// consecutive ones, such as "foreign-key join,split".
     #[arg(long, requires = "combinations", conflicts_with_all = ["mutants", "plan", "trace", "threads"])]
     pub with: Option<String>,
     /// Print the topology and the input of the first seed of a combination, and a minimal case if it fails.

@@ -9,6 +9,7 @@ use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, gua
 use super::build::{self, MAX_DELAY_MS};
 use super::change::discard;
 use super::compare::compare;
+use super::effects;
 use super::exact::producers;
 use super::ingress;
 use super::model::{self, Results};
@@ -18,6 +19,7 @@ use super::plan::{APPLICATION, Contract, Op, Plan, source_topic};
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 pub(super) const BACKLOG_ORIGIN_MS: i64 = NOW_MS - HOUR_MS;
+pub(super) const PAST_ORIGIN_MS: i64 = NOW_MS - 2 * HOUR_MS;
 /// A final wait that is long enough for the results of timers and closed windows to pass all repartition topics.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
@@ -49,7 +51,7 @@ impl Case<'_> {
         let origin = if self.plan.warm_start.is_some() || is_ever_exact {
             // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
             // So must the valid input of an exact topology, which would otherwise go to the handler.
-            NOW_MS - 2 * HOUR_MS
+            PAST_ORIGIN_MS
         } else if self.arrival == Arrival::Live {
             NOW_MS
         } else {
@@ -58,6 +60,7 @@ impl Case<'_> {
         let simulator = adjust(self.simulator(&mut draw, origin)?);
         let attempt = |wait: Duration| {
             let (simulator, seed) = (simulator.clone().settling(wait), self.seed ^ self.arrival as u64);
+            self.plan.effects.take();
             let run = if keeps_trace {
                 simulator.trace(seed)
             } else {
@@ -104,7 +107,8 @@ impl Case<'_> {
     fn compare(&self, run: &Run, origin: i64) -> Result<u64, String> {
         ingress::check(self.plan, run)?;
         if self.plan.change.is_none() {
-            return compare(self.plan, self.results, run, origin);
+            let calls = effects::includes(self.plan, &self.plan.effects.take(), &self.results.effects)?;
+            return Ok(calls + compare(self.plan, self.results, run, origin)?);
         }
         let accepted = run.happened().get("deployment accepted").copied().unwrap_or(0);
         let versions = self.versions();
@@ -141,7 +145,7 @@ impl Case<'_> {
         }
     }
 
-    fn simulator(&self, draw: &mut SeedRng, origin: i64) -> Result<Simulator, String> {
+    pub(super) fn simulator(&self, draw: &mut SeedRng, origin: i64) -> Result<Simulator, String> {
         let plan = self.plan;
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);

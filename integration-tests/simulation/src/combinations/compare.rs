@@ -14,6 +14,9 @@ use super::plan::{CLOSING_KEY, Contract, Defined, Key, OUTPUT, Op, OutputShape, 
 /// Maps each key to the `(value, timestamp)` pairs of its records.
 type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
 
+/// The `(key, value, time)` of each record of a topic.
+pub(super) type Written = Vec<(i64, i64, i64)>;
+
 /// Returns the number of results that were compared.
 pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) -> Result<u64, String> {
     // With `NoLoss`, `ids` has the bit sets of all input IDs that were `[found, expected]` in any output.
@@ -22,15 +25,8 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
         if defined == Defined::Nothing {
             continue;
         }
-        let decode_record = |r: &SeenRecord| {
-            (
-                decode_number(r.key.as_deref()),
-                decode_number(r.value.as_deref()),
-                r.timestamp - origin,
-            )
-        };
         let expected = expected(plan, results, node, &topic);
-        let found: Vec<_> = run.records(&topic).iter().map(decode_record).collect();
+        let found = found(run, &topic, origin);
         let closing_key = closing_key(plan, node, &topic);
         is_closed |= topic == OUTPUT && found.iter().any(|(key, ..)| *key >= closing_key);
         if plan.contract == Contract::NoLoss {
@@ -64,6 +60,14 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
     }
 }
 
+pub(super) fn found(run: &Run, topic: &str, origin: i64) -> Written {
+    let decode = |r: &SeenRecord| {
+        let [key, value] = [r.key.as_deref(), r.value.as_deref()].map(decode_number);
+        (key, value, r.timestamp - origin)
+    };
+    run.records(topic).iter().map(decode).collect()
+}
+
 /// Returns the model's results for each output topic, reduced to the part that the settings guarantee.
 pub(super) fn expected_sequences(plan: &Plan, results: &Results) -> Vec<Sequences> {
     let of_topic = |(node, topic, defined): (usize, String, Defined)| {
@@ -76,13 +80,18 @@ pub(super) fn expected_sequences(plan: &Plan, results: &Results) -> Vec<Sequence
     plan.outputs().into_iter().map(of_topic).collect()
 }
 
-/// Returns the `(key, value, time)` of each record that the model writes to `topic`.
-pub(super) fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Vec<(i64, i64, i64)> {
+/// Returns the records that the model writes to `topic`.
+pub(super) fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Written {
     let numbers = |r: &Record| (written_key(plan, node, topic, r.key), r.new.unwrap_or(DELETED), r.time);
-    let late = results.late.iter().filter(|(n, _)| *n == node);
+    let is_own = |(n, r): &&(usize, Record)| plan.side_topic(*n, r.new.unwrap_or(0)).is_some_and(|own| own == topic);
     match topic == OUTPUT {
         true => results.output.iter().map(numbers).collect(),
-        false => late.map(|(_, record)| numbers(record)).collect(),
+        false => results
+            .side
+            .iter()
+            .filter(is_own)
+            .map(|(_, record)| numbers(record))
+            .collect(),
     }
 }
 
@@ -113,7 +122,7 @@ pub(super) fn decode_number(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(DELETED, |bytes| Encoding::decode(bytes).unwrap_or(i64::MIN))
 }
 
-pub(super) fn sequences(records: Vec<(i64, i64, i64)>, defined: Defined, closing_key: i64) -> Sequences {
+pub(super) fn sequences(records: Written, defined: Defined, closing_key: i64) -> Sequences {
     let mut sequences = Sequences::new();
     for (key, value, time) in records.into_iter().filter(|(key, ..)| *key < closing_key) {
         if defined != Defined::LastValues {

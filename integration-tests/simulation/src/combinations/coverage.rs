@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::draw::{FOLLOW_FOREIGN_KEYS, OPERATORS};
+use super::draw::{EXACT_OPERATORS, FOLLOW_FOREIGN_KEYS, OPERATORS};
 use super::plan::Plan;
 
 const FOREIGN_KEY: &str = "foreign-key join";
@@ -28,6 +28,10 @@ impl Pairs {
         pairs
     }
 
+    pub(super) fn contains(&self, first: &str, second: &str) -> bool {
+        self.0.keys().any(|pair| *pair == (first, second))
+    }
+
     /// Adds the counts of other seeds.
     pub fn merge(&mut self, other: Self) {
         for (pair, count) in other.0 {
@@ -48,15 +52,21 @@ impl Pairs {
     pub fn report(&self, strict: bool) -> String {
         // Writing to a string does not fail.
         let mut text = String::from("pairs of operators (row, then column; digits of the number of seeds):\n");
-        let columns: String = (1..=OPERATORS.len()).map(|n| format!("{n:>3}")).collect();
-        let _ = writeln!(text, "{:26}{columns}", "");
-        for (n, (first, _)) in (1..).zip(OPERATORS) {
-            let cells = OPERATORS.map(|(second, _)| match self.0.get(&(first, second)) {
+        let mut names = Vec::from(OPERATORS.map(|(name, _)| name));
+        for (name, _) in EXACT_OPERATORS {
+            if !names.contains(&name) && self.0.keys().any(|pair| pair.1 == name) {
+                names.push(name);
+            }
+        }
+        let columns: String = (1..=names.len()).map(|n| format!("{n:>3}")).collect();
+        let _ = writeln!(text, "{:29}{columns}", "");
+        for (n, first) in (1..).zip(&names) {
+            let cells = names.iter().map(|second| match self.0.get(&(*first, *second)) {
                 Some(count) => format!("{:>3}", count.ilog10() + 1),
-                None if is_allowed((first, second)) => "  .".to_owned(),
+                None if !strict || is_allowed((first, second)) => "  .".to_owned(),
                 None => "  x".to_owned(),
             });
-            let _ = writeln!(text, "  {n:>2} {first:<21}{}", cells.concat());
+            let _ = writeln!(text, "  {n:>2} {first:<24}{}", String::from_iter(cells));
         }
         let _ = write!(text, "{} pairs covered", self.0.len());
         if strict {

@@ -1,4 +1,4 @@
-//! Compares the test driver with a replay that has one partition.
+//! Runs a plan on the test driver, and compares that with a replay that has one partition.
 
 use std::ops::Range;
 
@@ -6,8 +6,8 @@ use millstream::prelude::*;
 
 use super::super::scenarios::SeedRng;
 use super::case::BACKLOG_ORIGIN_MS as ORIGIN;
-use super::compare::decode_number;
-use super::plan::{Op, Plan, source_topic};
+use super::compare::{Written, decode_number};
+use super::plan::{GLOBAL_LEAD_MS, GLOBAL_VERSIONS, Op, Plan, source_topic};
 use super::replay::{Rows, replay, same_rows};
 use super::{build, draw, model};
 
@@ -35,25 +35,35 @@ pub fn compare_driver_with_replay(seeds: Range<u64>) -> Result<(u64, u64), Strin
 }
 
 fn compare(plan: &Plan) -> Result<u64, BoxError> {
-    let driver = TopologyTestDriver::new(&build::topology(plan, ORIGIN)?)?;
+    let (mut compared, both) = (0, run(plan, ORIGIN)?.into_iter().zip(replay(plan, 1, 8192, false)?));
+    for ((_, topic, _), (driven, replayed)) in plan.outputs().into_iter().zip(both) {
+        let driven = Rows::from_iter(driven.into_iter().map(|record| (0, record)));
+        compared += same_rows(&driven, &replayed).map_err(|row| format!("in {topic}, {row}"))?;
+    }
+    Ok(compared)
+}
+
+/// Returns the records of each of the plan's output topics.
+pub(super) fn run(plan: &Plan, origin: i64) -> Result<Vec<Written>, BoxError> {
+    let driver = TopologyTestDriver::new(&build::topology(plan, origin)?)?;
+    for n in (0..plan.nodes.len()).filter(|n| matches!(plan.nodes[*n].op, Op::GlobalJoin { .. })) {
+        for (row, time) in (1_i64..).zip(GLOBAL_VERSIONS) {
+            driver.pipe_at(&source_topic(n), 0_i64, Some(row), origin + time - GLOBAL_LEAD_MS)?;
+        }
+    }
     for (.., record) in model::stamped_input(plan) {
         let node = &plan.nodes[record.source];
         let value = match node.op {
             Op::SourceTable { .. } => node.algebra.row(record.key, record.value),
             _ => Some(record.value),
         };
-        driver.pipe_at(&source_topic(record.source), record.key, value, ORIGIN + record.time)?;
+        driver.pipe_at(&source_topic(record.source), record.key, value, origin + record.time)?;
     }
-    let mut compared = 0;
-    for ((_, topic, _), replayed) in plan.outputs().into_iter().zip(replay(plan, 1, 8192, false)?) {
-        let driven = driver.produced_to(&topic).into_iter().map(|record| {
-            let (key, value) = (
-                decode_number(record.key.as_deref()),
-                decode_number(record.value.as_deref()),
-            );
-            (0, (key, value, record.timestamp.unwrap_or(0) - ORIGIN))
-        });
-        compared += same_rows(&Rows::from_iter(driven), &replayed).map_err(|row| format!("in {topic}, {row}"))?;
-    }
-    Ok(compared)
+    let written = |(_, topic, _): (_, String, _)| {
+        Vec::from_iter(driver.produced_to(&topic).into_iter().map(|record| {
+            let [key, value] = [record.key.as_deref(), record.value.as_deref()].map(decode_number);
+            (key, value, record.timestamp.unwrap_or(0) - origin)
+        }))
+    };
+    Ok(plan.outputs().into_iter().map(written).collect())
 }

@@ -1,6 +1,6 @@
 //! The user functions (mappers, joiners, aggregators) of the random topologies. The model calls the same functions.
 
-use super::plan::{CLOSING_KEY, Key};
+use super::plan::{CLOSING_KEY, Identity, Key, Rekeying};
 
 const PRIME: i64 = 1_000_003;
 const FOREIGN_KEYS: i64 = 4;
@@ -82,9 +82,24 @@ impl Algebra {
         (0..count).map(|n| self.tag(value, n)).collect()
     }
 
+    /// Returns the `(key, value)` pairs that a record becomes.
+    pub(super) fn rekeyed(self, by: Rekeying, key: i64, value: i64, keys: i64) -> Vec<(i64, i64)> {
+        let values = match by {
+            Rekeying::FilterMap | Rekeying::DropNullKeys if !self.keeps(key, value, 4) => Vec::new(),
+            Rekeying::SelectKey | Rekeying::DropNullKeys => vec![value],
+            Rekeying::Map | Rekeying::FilterMap => vec![self.tag(value, key)],
+            Rekeying::FlatMap | Rekeying::Process => self.copies(key, value),
+        };
+        Vec::from_iter(values.into_iter().map(|value| (self.new_key(key, value, keys), value)))
+    }
+
     /// Returns the ID for `deduplicate`.
-    pub(super) fn identity(self, key: i64, value: i64) -> i64 {
-        key << 52 | if self == Self::Union { value } else { value % 3 }
+    pub(super) fn identity(self, id: Identity, key: i64, value: i64) -> i64 {
+        match id {
+            Identity::HasKey => key << 52 | if self == Self::Union { value } else { value % 3 },
+            Identity::AcrossKeys => value % 7,
+            Identity::PerKey => self.identity(Identity::HasKey, 0, value),
+        }
     }
 
     /// Returns the value that a record counts for in `top_values`, and its weight.

@@ -11,11 +11,13 @@ mod compare;
 mod coverage;
 mod draw;
 mod driver;
+mod effects;
 mod exact;
 mod functions;
 mod growth;
 mod ingress;
 mod model;
+mod partitions;
 mod plan;
 mod replay;
 mod versions;
@@ -38,10 +40,9 @@ use plan::{CLOSING_KEY, Contract, Plan};
 /// The lowest seed that belongs to a mode. The seed ranges of the modes follow each other from here.
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 8;
-/// The other modes fill the range up to the operator suites, so this one takes half of the last mode's seeds.
-const EXACT_SEEDS: Range<u64> = FIRST_SEED + CLASSIC_SEEDS - SEEDS_PER_MODE / 2..FIRST_SEED + CLASSIC_SEEDS;
-/// This one takes half of the rest.
-const VERSIONS_SEEDS: Range<u64> = EXACT_SEEDS.start - SEEDS_PER_MODE / 4..EXACT_SEEDS.start;
+/// The other modes fill the range up to the operator suites, so each of these takes the upper half of what remains of
+/// the last mode's seeds.
+const LATER_MODES: [Mode; 3] = [Mode::Exact, Mode::Versions, Mode::Partitions];
 /// The other modes in the order of their seed ranges. Tests name seeds, so this order must not change.
 const MODES_BY_SEED: [Mode; 8] = [
     Mode::Ordered,
@@ -56,13 +57,17 @@ const MODES_BY_SEED: [Mode; 8] = [
 
 /// Tests depend on the topologies of this many seeds at the start of each mode, and of `RECORDED_SEEDS`.
 const RECORDED_PER_MODE: u64 = 350;
-const RECORDED_SEEDS: [u64; 10] = [
+const RECORDED_SEEDS: [u64; 14] = [
     3_435_973_845_572,
     3_435_974_757_033,
     3_710_851_746_376,
     3_985_729_650_708,
     3_985_729_652_290,
     3_985_729_653_275,
+    4_294_967_296_468,
+    4_294_967_296_652,
+    4_294_967_300_585,
+    4_294_967_300_927,
     4_329_327_035_188,
     4_329_327_036_164,
     4_329_327_036_634,
@@ -97,11 +102,13 @@ pub enum Mode {
     Exact,
     /// Two exact topologies are promoted in turn: each result is the model's for the version that was live at its clock.
     Versions,
+    /// `exact()` with sorted input: each key gets the results of the test driver, with 1, 3 and 8 partitions.
+    Partitions,
 }
 
 impl Mode {
     /// All modes.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
@@ -112,15 +119,14 @@ impl Mode {
         Self::Moves,
         Self::Exact,
         Self::Versions,
+        Self::Partitions,
     ];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
-        if EXACT_SEEDS.contains(&seed) {
-            return Some(Self::Exact);
-        }
-        if VERSIONS_SEEDS.contains(&seed) {
-            return Some(Self::Versions);
+        let is_in = |mode: &Self| (mode.first_seed()..FIRST_SEED + CLASSIC_SEEDS).contains(&seed);
+        if let Some(mode) = LATER_MODES.into_iter().find(is_in) {
+            return Some(mode);
         }
         let index = seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE;
         MODES_BY_SEED.get(index as usize).copied()
@@ -128,14 +134,21 @@ impl Mode {
 
     /// Returns the first seed of the mode.
     pub fn first_seed(self) -> u64 {
-        if self == Self::Exact {
-            return EXACT_SEEDS.start;
-        }
-        if self == Self::Versions {
-            return VERSIONS_SEEDS.start;
+        if let Some(index) = LATER_MODES.iter().position(|mode| *mode == self) {
+            return FIRST_SEED + CLASSIC_SEEDS - SEEDS_PER_MODE + (SEEDS_PER_MODE >> (index + 1));
         }
         let earlier = MODES_BY_SEED.iter().take_while(|mode| **mode != self).count();
         FIRST_SEED + earlier as u64 * SEEDS_PER_MODE
+    }
+
+    /// Returns the number of operators that existed when tests began to depend on the topology of a seed, if any does.
+    fn recorded_operators(self, seed: u64) -> Option<usize> {
+        let is_recorded = seed - self.first_seed() < RECORDED_PER_MODE || RECORDED_SEEDS.contains(&seed);
+        match self {
+            Self::Partitions => None,
+            Self::Versions => is_recorded.then_some(41),
+            _ => is_recorded.then_some(36),
+        }
     }
 
     /// Returns the injected bugs that the mode's seeds must detect.
@@ -152,7 +165,8 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Moves | Self::Exact | Self::Versions => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Moves | Self::Exact => &[],
+            Self::Versions | Self::Partitions => &[],
             Self::Changes => &["OrderedRouteLost"],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
@@ -179,6 +193,7 @@ impl Mode {
             Self::Moves => "moved combinations",
             Self::Exact => "exact combinations",
             Self::Versions => "promoted combinations",
+            Self::Partitions => "partitioned combinations",
         }
     }
 }
@@ -196,6 +211,20 @@ pub struct Combination {
 impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
+        Self::draw(seed, |_| true)
+    }
+
+    /// Returns `None` unless the seed draws an operator with this name in the coverage report. Two names with a comma
+    /// between them stand for consecutive operators.
+    pub fn with_operator(seed: u64, name: &str) -> Option<Self> {
+        Self::draw(seed, |plan| match name.split_once(',') {
+            Some((first, second)) => Pairs::of(plan).contains(first, second.trim()),
+            None => plan.nodes.iter().any(|node| node.name == Some(name)),
+        })
+    }
+
+    /// Tests `is_wanted` before an exact plan is edited, which takes far longer than to draw it.
+    fn draw(seed: u64, is_wanted: impl Fn(&Plan) -> bool) -> Option<Self> {
         let mode = Mode::of(seed)?;
         let contract = match mode {
             Mode::Ordered
@@ -204,7 +233,8 @@ impl Combination {
             | Mode::Changes
             | Mode::Moves
             | Mode::Exact
-            | Mode::Versions => Contract::Ordered,
+            | Mode::Versions
+            | Mode::Partitions => Contract::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Contract::Convergence,
             Mode::AtLeastOnce => Contract::NoLoss,
             Mode::Unordered => Contract::Unordered,
@@ -212,14 +242,14 @@ impl Combination {
         };
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
-        draw.is_recorded = seed - mode.first_seed() < RECORDED_PER_MODE || RECORDED_SEEDS.contains(&seed);
+        draw.recorded_operators = mode.recorded_operators(seed);
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw, seed - mode.first_seed()),
             Mode::Moves => growth::plan(&mut draw),
             Mode::Versions => {
                 let [(plan, results), follower] = versions::plans(&mut draw);
-                return Some(Self {
+                return is_wanted(&plan).then_some(Self {
                     seed,
                     plan,
                     results,
@@ -227,6 +257,7 @@ impl Combination {
                     violation: None,
                 });
             }
+            Mode::Partitions => partitions::plan(&mut draw),
             Mode::Exact => draw::exact_plan(&mut draw),
             _ => draw::plan(&mut draw, contract),
         };
@@ -237,7 +268,7 @@ impl Combination {
         if mode == Mode::Replay {
             plan.output_partitions = plan.partitions;
         }
-        Some(Self::new(seed, plan, results))
+        is_wanted(&plan).then(|| Self::new(seed, plan, results))
     }
 
     fn new(seed: u64, mut plan: Plan, mut results: Results) -> Self {
@@ -258,17 +289,15 @@ impl Combination {
 
     /// Returns a count of one for each edit, accepted risk and kind of input of an exact topology.
     pub fn outcomes(&self) -> BTreeMap<String, u64> {
-        let outcomes = exact::outcomes(&self.plan, &self.results);
+        let mut outcomes = exact::outcomes(&self.plan, &self.results);
+        if Mode::of(self.seed) == Some(Mode::Partitions) {
+            outcomes.extend(partitions::exemption(&self.plan));
+        }
         outcomes
             .into_iter()
             .filter(|_| self.plan.is_only_exact())
             .map(|outcome| (outcome, 1))
             .collect()
-    }
-
-    /// Returns whether the topology has an operator with this name in the coverage report.
-    pub fn has_operator(&self, name: &str) -> bool {
-        self.plan.nodes.iter().any(|node| node.name == Some(name))
     }
 
     /// Returns the pairs of consecutive operators in the topology.
@@ -315,6 +344,9 @@ impl Combination {
         };
         if let Some(violation) = &self.violation {
             return Err(describe(violation.clone()));
+        }
+        if Mode::of(*seed) == Some(Mode::Partitions) {
+            return partitions::run(*seed, plan, adjust, keeps_trace).map_err(describe);
         }
         let run = |arrival| {
             Case {

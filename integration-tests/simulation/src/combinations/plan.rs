@@ -1,6 +1,7 @@
 //! A *plan* is a topology and its input as plain data. Times are milliseconds, relative to the start of the input. A
 //! property of the output is *defined* if the documented guarantees determine it, so that the model can predict it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use super::change::{discard::Counter, keys::Encoding};
@@ -142,26 +143,92 @@ pub(super) enum TableCopy {
     Repartitioned,
 }
 
+/// The operators that can select records. All give the same result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    Filter,
+    FilterNot,
+    FilterMapValues,
+    Branch,
+    DefaultBranch,
+    /// Two branches whose predicates overlap, and a `merge`.
+    MergedBranches,
+    /// A `process_values` without a store.
+    Processor {
+        declares_hold: bool,
+    },
+}
+
+/// The operators without state that change the key. `Algebra::rekeyed` gives their results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rekeying {
+    SelectKey,
+    Map,
+    FilterMap,
+    DropNullKeys,
+    FlatMap,
+    Process,
+}
+
+/// A side effect or a further sink of a stream, which itself continues unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tap {
+    Peek,
+    ForEach,
+    Print,
+    ForEachAsync,
+    /// Writes `SHARED`.
+    To,
+    /// Splits the stream, and writes `SHARED` from both branches.
+    BranchesTo,
+    /// Chooses one of two topics of its own by the value.
+    ToDynamic,
+}
+
+impl Tap {
+    /// Returns the topic to which node `n` writes a value, or `None` for a side effect.
+    pub(super) fn topic(self, n: usize, value: i64) -> Option<String> {
+        match self {
+            Self::Peek | Self::ForEach | Self::Print | Self::ForEachAsync => None,
+            Self::To | Self::BranchesTo => Some(SHARED.to_owned()),
+            Self::ToDynamic => Some(format!("chosen-{n}-{}", value.rem_euclid(2))),
+        }
+    }
+}
+
+/// The records that `deduplicate` compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Identity {
+    /// The function puts the key into the ID.
+    HasKey,
+    /// Duplicates can have different keys.
+    AcrossKeys,
+    /// IDs occur under several keys, and `deduplicate_per_key` tells them apart.
+    PerKey,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[rustfmt::skip]
 pub(super) enum Op {
     Source { partitions: i32 },
     SourceTable { ttl: Option<i64> },
-    Filter { modulus: i64 },
+    Filter { modulus: i64, by: Selection },
     FlatMap,
-    SelectKey { keys: i64 },
+    SelectKey { keys: i64, by: Rekeying },
+    Tap(Tap),
     /// A repartition topic. If it is not `explicit`, the DSL must insert it for the next operator.
     Repartition { explicit: bool },
     Merge,
     Timers(Timers),
     Async { calls: Calls, capacity: usize },
     Rolling(RollingOp),
-    Deduplicate { within: i64 },
+    Deduplicate { within: i64, id: Identity },
     Collections { ttl: i64, fixed_key: bool },
     ToTable { ttl: Option<i64> },
     Versioned,
     /// An aggregation, or a cogroup if it has two inputs.
     Aggregate { ttl: Option<i64> },
+    Count,
     /// A windowed aggregation, or a windowed cogroup if it has two inputs.
     Window(Window),
     Join(Join),
@@ -184,8 +251,8 @@ pub(super) enum Op {
     TopValues { n: usize, weights: Weights, ttl: Option<i64> },
     /// A `suppress` with this time limit.
     TimeLimit(i64),
-    /// A join with a global table whose only row changes at `GLOBAL_VERSIONS`.
-    GlobalJoin { versioned: bool },
+    /// A join with a global table whose only row changes at `GLOBAL_VERSIONS`. An `inner` one also reads its timestamp.
+    GlobalJoin { versioned: bool, inner: bool },
     /// A processor that forwards its input, and schedules a punctuation without output.
     Punctuate { wall_clock: bool },
     TableCopy(TableCopy),
@@ -204,6 +271,11 @@ pub(super) struct RollingOp {
 }
 
 impl Op {
+    pub(super) const fn filter(modulus: i64) -> Self {
+        let by = Selection::Filter;
+        Self::Filter { modulus, by }
+    }
+
     pub(super) fn is_sliding(self) -> bool {
         matches!(self, Self::Window(window) if matches!(window.windows, Windows::Sliding(_)))
     }
@@ -326,6 +398,7 @@ pub(super) struct Plan {
     pub(super) ingress: super::ingress::Ingress,
     /// Set if the topology is built with `StreamsBuilder::exact`.
     pub(super) exact: Option<super::exact::Exact>,
+    pub(super) effects: super::effects::Effects,
     /// The input records, in offset order.
     pub(super) input: Vec<Input>,
 }
@@ -364,22 +437,40 @@ impl Plan {
         (0..self.nodes.len()).filter(|n| self.nodes[*n].inputs.is_empty())
     }
 
+    /// Returns node `n` and all nodes before it.
+    pub(super) fn upstream(&self, n: usize) -> BTreeSet<usize> {
+        let earlier = self.nodes[n].inputs.iter().flat_map(|input| self.upstream(*input));
+        earlier.chain([n]).collect()
+    }
+
     /// Returns the node that writes the output topic: the last one, unless nothing is defined about its output.
     pub(super) fn output_node(&self) -> usize {
         let earlier = self.exact.as_ref().and_then(|exact| exact.output);
         earlier.unwrap_or(self.nodes.len().saturating_sub(1))
     }
 
-    /// Returns `(index of the writing node, topic, what is defined about its records)` for each output topic.
+    /// Returns the topic to which node `n` writes a late record, or a record of its tap.
+    pub(super) fn side_topic(&self, n: usize, value: i64) -> Option<String> {
+        match self.nodes[n].op {
+            Op::Tap(tap) => tap.topic(n, value),
+            op => op.has_late_stream().then(|| late_topic(n)),
+        }
+    }
+
+    /// Returns `(index of the first writing node, topic, what is defined about its records)` for each output topic.
     pub(super) fn outputs(&self) -> Vec<(usize, String, Defined)> {
-        let mut outputs = Vec::new();
+        let mut outputs = Vec::<(usize, String, Defined)>::new();
         for (n, node) in self.nodes.iter().enumerate() {
-            if node.op.has_late_stream() {
-                let defined = match node.defined {
-                    Defined::Nothing => Defined::Nothing,
+            for topic in [0, 1].into_iter().filter_map(|value| self.side_topic(n, value)) {
+                let defined = match (node.defined, node.op) {
+                    (Defined::Nothing, _) => Defined::Nothing,
+                    (_, Op::Tap(_)) => self.defined_in_sink(n),
                     _ => self.nodes[node.inputs[0]].defined,
                 };
-                outputs.push((n, late_topic(n), defined));
+                match outputs.iter_mut().find(|output| output.1 == topic) {
+                    Some(output) => output.2 = output.2.max(defined),
+                    None => outputs.push((n, topic, defined)),
+                }
             }
         }
         let last = self.output_node();
@@ -395,6 +486,8 @@ impl Plan {
 
 pub(super) const APPLICATION: &str = "app";
 pub(super) const OUTPUT: &str = "out";
+/// The topic that several sinks write.
+pub(super) const SHARED: &str = "shared";
 /// The times at which the row of a global table becomes 1, 2 and 3. All versions are written before the start.
 pub(super) const GLOBAL_VERSIONS: [i64; 3] = [520, 600, 800];
 pub(super) const GLOBAL_LEAD_MS: i64 = 5_000;

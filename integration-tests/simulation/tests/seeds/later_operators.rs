@@ -3,8 +3,9 @@ use millstream_simulation::combinations::{Combination, Mode};
 
 /// Runs the first of the mode's topologies that have the operator, and returns the failures.
 fn failures(operator: &str, mode: Mode, count: usize) -> Vec<String> {
-    let all = (350..2_000).filter_map(|n| Some((mode.first_seed() + n, Combination::of(mode.first_seed() + n)?)));
-    let chosen = Vec::from_iter(all.filter(|(_, case)| case.has_operator(operator)).take(count));
+    let seeds = (350..5_000).map(|n| mode.first_seed() + n);
+    let all = seeds.filter_map(|seed| Some((seed, Combination::with_operator(seed, operator)?)));
+    let chosen = Vec::from_iter(all.take(count));
     let results = chosen[..count].iter().map(|(seed, case)| (seed, case.run(false)));
     results
         .filter_map(|(seed, result)| Some(format!("seed {seed}: {}", result.err()?)))
@@ -25,6 +26,17 @@ fn top_values_equal_the_model() {
 fn join_many_and_own_updates_equal_the_model() {
     assert_eq!(failures("join_many", Mode::Ordered, 6), [""; 0]);
     assert_eq!(failures("join before update", Mode::Ordered, 3), [""; 0]);
+}
+
+#[test]
+fn observed_foreign_key_joins_equal_the_model() {
+    assert_eq!(failures("foreign-key join", Mode::Exact, 4), [""; 0]);
+    assert_eq!(failures("foreign-key join,split", Mode::Exact, 1), [""; 0]);
+}
+
+#[test]
+fn deduplicate_finds_an_id_under_any_key() {
+    assert_eq!(failures("deduplicate across keys", Mode::Exact, 3), [""; 0]);
 }
 
 mod extended {

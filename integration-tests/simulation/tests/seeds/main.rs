@@ -302,6 +302,11 @@ fn exact_combinations_are_rejected_or_equal_the_model() {
 }
 
 #[test]
+fn exact_combinations_equal_the_test_driver_with_any_partition_count() {
+    combinations_pass(Mode::Partitions, 0..12);
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }

@@ -1,7 +1,8 @@
 //! Turns a plan (a topology and its input as plain data, see `plan.rs`) into a real `Topology`. `cargo xtask tidy`
-//! checks that the code in this directory calls every DSL operator that has state or depends on time.
+//! checks that the code in this directory calls every DSL operator.
 
 mod processors;
+mod stateless;
 mod tables;
 mod windows;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 
 use super::functions::{Algebra, DELETED, many_keys};
-use super::plan::{GLOBAL_LEAD_MS, Join, JoinType, Key, Node, Op, Plan, late_topic, partition, source_topic};
+use super::plan::{GLOBAL_LEAD_MS, Identity, Join, JoinType, Key, Node, Op, Plan, late_topic, partition, source_topic};
 
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
@@ -188,11 +189,12 @@ impl NodeBuilder<'_> {
             Op::Source { .. } if self.plan.shifts_names => self.builder.stream(topic).filter(|_, _| true),
             Op::Source { .. } => self.plan.ingress.stream(self.builder, topic, self.rules),
             Op::SourceTable { .. } => return Some(BuiltNode::Table(self.builder.table_with(topic, self.store()))),
-            Op::Filter { modulus } => self.stream(0)?.filter(move |k, v| algebra.keeps(*k, *v, modulus)),
+            Op::Filter { modulus, by } => self.select(modulus, by)?,
             Op::FlatMap => self
                 .stream(0)?
                 .flat_map_values_with_key(move |k, v| algebra.copies(*k, *v)),
-            Op::SelectKey { keys } => self.stream(0)?.select_key(move |k, v| algebra.new_key(*k, *v, keys)),
+            Op::SelectKey { keys, by } => self.rekey(keys, by)?,
+            Op::Tap(tap) => self.tap(tap)?,
             Op::Repartition { explicit: false } | Op::ManyKeys | Op::ManyResult => self.stream(0)?.clone(),
             Op::Repartition { .. }
                 if self.plan.is_only_exact() && self.plan.partitions_of(0) == self.plan.partitions =>
@@ -207,24 +209,27 @@ impl NodeBuilder<'_> {
             Op::Timers(timers) => self.timers(timers)?,
             Op::Async { calls, capacity } => self.calls(calls, capacity)?,
             Op::Rolling(op) => self.rolling(op)?,
-            // The ID has the key, so both operators give the same results.
-            Op::Deduplicate { within } if self.plan.is_only_exact() && self.built.len() % 2 == 1 => self
-                .stream(0)?
-                .deduplicate_per_key(move |k, v| algebra.identity(*k, *v), ms(within), Named::default()),
-            Op::Deduplicate { within } => self
-                .stream(0)?
-                .deduplicate(move |k, v| algebra.identity(*k, *v), ms(within)),
+            Op::Deduplicate { within, id } => self.deduplicate(within, id)?,
             Op::Collections { ttl, fixed_key } => self.collections(ttl, fixed_key)?,
             Op::Join(join) => self.join_streams(join)?,
             Op::Lookup { left, grace } => self.lookup(left, grace)?,
             Op::LookupBeforeUpdate => self.lookup(true, None)?,
             Op::ManyRows { sees_own } => self.join_many(sees_own)?,
-            Op::GlobalJoin { versioned } => self.global_lookup(versioned)?,
+            Op::GlobalJoin { versioned, inner } => self.global_lookup(versioned, inner)?,
             Op::Punctuate { wall_clock } => self.punctuation(wall_clock)?,
             Op::Window(window) => return self.windows(window).map(BuiltNode::Windowed),
             _ => return self.table_operator(),
         };
         Some(BuiltNode::Stream(stream))
+    }
+
+    fn deduplicate(&self, within: i64, id: Identity) -> Option<Stream> {
+        let (stream, algebra) = (self.stream(0)?, self.algebra);
+        let by = move |key: &i64, value: &i64| algebra.identity(id, *key, *value);
+        Some(match id {
+            Identity::PerKey => stream.deduplicate_per_key(by, ms(within), self.name().as_str()),
+            Identity::HasKey | Identity::AcrossKeys => stream.deduplicate(by, ms(within)),
+        })
     }
 
     fn join_streams(&self, join: Join) -> Option<Stream> {
@@ -252,13 +257,22 @@ impl NodeBuilder<'_> {
         })
     }
 
-    fn global_lookup(&self, versioned: bool) -> Option<Stream> {
+    fn global_lookup(&self, versioned: bool, inner: bool) -> Option<Stream> {
         let (stream, algebra) = (self.stream(0)?, self.algebra);
         let topic = Consumed::<i64, i64>::from(source_topic(self.built.len()));
         let table: GlobalKTable<i64, i64> = match versioned {
             true => self.builder.versioned_global_table(topic, ms(GLOBAL_LEAD_MS)),
             false => self.builder.global_table(topic),
         };
+        if inner {
+            let (key, origin) = (
+                move |k: &i64, v: &i64| i64::from(!algebra.keeps(*k, *v, 3)),
+                self.origin,
+            );
+            return Some(stream.join_global(&table.with_timestamps(), key, move |v, row| {
+                algebra.tag(algebra.tag(*v, row.value), row.timestamp - origin)
+            }));
+        }
         if self.built.len().is_multiple_of(2) {
             let joiner = move |v: &i64, rows: &[Option<i64>]| algebra.tag(*v, rows[0].or(rows[1]).unwrap_or(0));
             return Some(stream.join_many_global(&table, |_, _| [-1, 0], joiner));

@@ -129,7 +129,7 @@ impl NodeBuilder<'_> {
     }
 
     /// Returns the options of async calls. The simulator delays and loses responses, but no call fails permanently.
-    fn call_options<W: 'static>(&self, capacity: usize) -> Async<i64, i64, W> {
+    pub(super) fn call_options<W: 'static>(&self, capacity: usize) -> Async<i64, i64, W> {
         let options = Async::named(self.name())
             .order(CallOrder::Input)
             .with_history()

@@ -25,6 +25,7 @@ impl NodeBuilder<'_> {
             Op::Aggregate { .. } => self
                 .grouped(0)?
                 .reduce_with(move |all, v| algebra.add(all, *v), self.store()),
+            Op::Count => self.grouped(0)?.count_with(self.store()),
             Op::TableMap { ttl: None } => {
                 let transformer = move || Transformer(algebra);
                 self.table(0)?

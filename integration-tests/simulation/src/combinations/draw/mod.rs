@@ -8,8 +8,10 @@ mod operators;
 mod rules;
 
 pub(super) use input::closing_records;
-pub(super) use operators::OPERATORS;
-pub(super) use rules::{FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, node, subtopologies};
+pub(super) use operators::{EXACT_OPERATORS, OPERATORS};
+pub(super) use rules::{
+    FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, is_scattered, node, subtopologies,
+};
 
 use millstream::prelude::Topology;
 
@@ -17,7 +19,7 @@ use super::super::scenarios::{SeedRng, pick};
 use super::build;
 use super::exact::{Exact, producers};
 use super::model::{self, Results};
-use super::plan::{Contract, Node, Op, OutputShape, Plan};
+use super::plan::{Contract, Node, Op, OutputShape, Plan, Rekeying};
 
 /// Returns a plan whose results are defined and not empty, and those results.
 pub(super) fn plan(draw: &mut SeedRng, contract: Contract) -> (Plan, Results) {
@@ -201,6 +203,7 @@ impl<'a> Generator<'a> {
             warm_start: None,
             ingress: Default::default(),
             exact: None,
+            effects: Default::default(),
             input: Vec::new(),
         };
         Self {
@@ -261,17 +264,19 @@ impl<'a> Generator<'a> {
     }
 
     fn operator(&mut self, at: usize) -> Option<usize> {
-        let choices: &[_] = match self.is_exact() && self.one_in(19) {
-            true => &operators::REJECTED_OPERATORS,
-            false if self.draw.is_recorded => &OPERATORS[..operators::RECORDED_OPERATORS],
-            false => &OPERATORS,
+        let recorded = self.draw.recorded_operators;
+        let choices: &[_] = match recorded {
+            _ if self.is_exact() && self.one_in(19) => &operators::REJECTED_OPERATORS,
+            Some(count) => &OPERATORS[..count],
+            None if self.is_exact() && self.one_in(4) => &EXACT_OPERATORS,
+            None => &OPERATORS,
         };
         let ((name, add), nodes) = (self.pick(choices), self.plan.nodes.len());
         let Some(last) = add(self, at).filter(|_| self.allows_cycles || !rules::has_cycle(&self.plan)) else {
             self.plan.nodes.truncate(nodes);
             return None;
         };
-        self.plan.nodes[last].name = Some(name);
+        self.plan.nodes[last].name.get_or_insert(name);
         Some(last)
     }
 
@@ -281,8 +286,12 @@ impl<'a> Generator<'a> {
     }
 
     fn select_key(&mut self, at: usize) -> Option<usize> {
+        self.change_key(Rekeying::SelectKey, at)
+    }
+
+    fn change_key(&mut self, by: Rekeying, at: usize) -> Option<usize> {
         let keys = self.pick(&[1, 2, 3, 5]);
-        self.add(Op::SelectKey { keys }, &[at])
+        self.add(Op::SelectKey { keys, by }, &[at])
     }
 
     /// Converts a node into a stream, and sometimes changes its key.
@@ -347,7 +356,7 @@ impl<'a> Generator<'a> {
             if self.plan.partitions_of(fork) != self.plan.partitions {
                 return None;
             }
-            let (op, shape) = (Op::Filter { modulus: 2 }, self.node(fork).shape);
+            let (op, shape) = (Op::filter(2), self.node(fork).shape);
             if shape == OutputShape::Stream && self.plan.ordered && !self.is_exact() && self.one_in(2) {
                 let stream = self.stream(at)?;
                 at = self.add(Op::Repartition { explicit: true }, &[stream])?;
@@ -375,7 +384,11 @@ impl<'a> Generator<'a> {
 
     /// Adds an operator on two co-partitioned streams.
     fn add_on_streams(&mut self, op: Op, at: usize) -> Option<usize> {
-        let [left, right] = self.two_inputs(at)?;
+        let inputs = self.two_inputs(at)?;
+        self.add_on_both(op, inputs)
+    }
+
+    fn add_on_both(&mut self, op: Op, [left, right]: [usize; 2]) -> Option<usize> {
         let (left, right) = (self.stream(left)?, self.stream(right)?);
         let inputs = [
             self.repartition_if_rekeyed(left, false)?,

@@ -2,7 +2,10 @@
 //! multiples of 10 ms, so that some records arrive exactly when a timer fires or a window closes.
 
 use super::super::functions::{Algebra, Timers};
-use super::super::plan::{Calls, Contract, Defined, Emit, Join, JoinType, Op, RollingOp, Weights, Window, Windows};
+use super::super::plan::{
+    Calls, Contract, Defined, Emit, Identity, Join, JoinType, Op, Rekeying, RollingOp, Selection, Tap, Weights, Window,
+    Windows,
+};
 use super::Generator;
 
 /// Appends an operator, and any conversions that it needs, to a node. Returns the index of the last new node.
@@ -22,16 +25,17 @@ const HOPPING: &[Windows] = &[
 const SLIDING: &[Windows] = &[Windows::Sliding(10), Windows::Sliding(40)];
 const SESSION: &[Windows] = &[Windows::Session(10), Windows::Session(30), Windows::Session(60)];
 
+/// Recorded seeds choose only among the first operators, so add new ones at the end.
 #[rustfmt::skip]
-pub(in super::super) const OPERATORS: [(&str, Add); 41] = [
-    ("filter", |g, at| g.stateless(Op::Filter { modulus: 3 }, at)),
-    ("flat_map", |g, at| g.stateless(Op::FlatMap, at)),
-    ("re-key", |g, at| g.rekey(at)),
+pub(in super::super) const OPERATORS: [(&str, Add); 52] = [
+    ("filter", |g, at| g.select(Selection::Filter, at)),
+    ("flat_map_values", |g, at| g.stateless(Op::FlatMap, at)),
+    ("re-key", |g, at| g.rekey(Rekeying::SelectKey, at)),
     ("merge", |g, at| g.merge(at)),
     ("timers", |g, at| g.timers(at)),
     ("async", |g, at| g.calls(at)),
     ("rolling", |g, at| g.rolling(at)),
-    ("deduplicate", |g, at| { let within = g.duration(); g.add_keyed(Op::Deduplicate { within }, at) }),
+    ("deduplicate", |g, at| g.deduplicate(Identity::HasKey, at)),
     ("collections", |g, at| g.collections(at)),
     ("to_table", |g, at| g.add_keyed(Op::ToTable { ttl: None }, at)),
     ("table with TTL", |g, at| { let ttl = Some(g.duration()); g.add_keyed(Op::ToTable { ttl }, at) }),
@@ -65,15 +69,40 @@ pub(in super::super) const OPERATORS: [(&str, Add); 41] = [
     ("join_many", |g, at| g.join_many(at)),
     ("join before update", |g, at| g.lookup_before_update(at)),
     ("calendar", |g, at| g.calendar(at)),
+    ("filter_not", |g, at| g.select(Selection::FilterNot, at)),
+    ("filter_map_values", |g, at| g.select(Selection::FilterMapValues, at)),
+    ("split", |g, at| g.split(at)),
+    ("process_values", |g, at| { let declares_hold = !g.is_exact() || g.one_in(2); g.select(Selection::Processor { declares_hold }, at) }),
+    ("map", |g, at| g.rekey(Rekeying::Map, at)),
+    ("filter_map", |g, at| g.rekey(Rekeying::FilterMap, at)),
+    ("drop_null_keys", |g, at| g.rekey(Rekeying::DropNullKeys, at)),
+    ("flat_map", |g, at| g.rekey(Rekeying::FlatMap, at)),
+    ("process", |g, at| g.rekey(Rekeying::Process, at)),
+    ("count", |g, at| g.add_keyed(Op::Count, at)),
+    ("deduplicate_per_key", |g, at| g.deduplicate(Identity::PerKey, at)),
 ];
 
-/// Recorded seeds choose only among this many operators, so add new ones at the end.
-pub(super) const RECORDED_OPERATORS: usize = 36;
+/// The operators and shapes that only plans for `StreamsBuilder::exact` have. A repeated one is more likely.
+#[rustfmt::skip]
+pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 12] = [
+    ("peek", |g, at| g.stateless(Op::Tap(Tap::Peek), at)),
+    ("for_each", |g, at| g.stateless(Op::Tap(Tap::ForEach), at)),
+    ("print", |g, at| g.stateless(Op::Tap(Tap::Print), at)),
+    ("for_each_async", |g, at| g.stateless(Op::Tap(Tap::ForEachAsync), at)),
+    ("to_dynamic", |g, at| g.stateless(Op::Tap(Tap::ToDynamic), at)),
+    ("branches to one topic", |g, at| g.stateless(Op::Tap(Tap::BranchesTo), at)),
+    ("sinks of one topic", |g, at| g.sinks_of_one_topic(at)),
+    ("inner global join", |g, at| { let versioned = g.one_in(2); g.stateless(Op::GlobalJoin { versioned, inner: true }, at) }),
+    ("deduplicate across keys", |g, at| g.deduplicate(Identity::AcrossKeys, at)),
+    ("own results", |g, at| g.meet_own_results(at)),
+    ("foreign-key join", |g, at| g.follow_foreign_key_join(at)),
+    ("foreign-key join", |g, at| g.follow_foreign_key_join(at)),
+];
 
-/// The operators that only plans for `StreamsBuilder::exact` have.
+/// The operators that `StreamsBuilder::exact` rejects. Recorded seeds have them too.
 #[rustfmt::skip]
 pub(super) const REJECTED_OPERATORS: [(&str, Add); 2] = [
-    ("global join", |g, at| g.stateless(Op::GlobalJoin { versioned: false }, at)),
+    ("global join", |g, at| g.stateless(Op::GlobalJoin { versioned: false, inner: false }, at)),
     ("punctuation", |g, at| { let wall_clock = g.one_in(2); g.stateless(Op::Punctuate { wall_clock }, at) }),
 ];
 
@@ -102,9 +131,64 @@ impl Generator<'_> {
         self.add(op, &[stream])
     }
 
-    fn rekey(&mut self, at: usize) -> Option<usize> {
+    fn select(&mut self, by: Selection, at: usize) -> Option<usize> {
+        self.stateless(Op::Filter { modulus: 3, by }, at)
+    }
+
+    fn split(&mut self, at: usize) -> Option<usize> {
+        let by = self.pick(&[Selection::Branch, Selection::DefaultBranch, Selection::MergedBranches]);
+        self.select(by, at)
+    }
+
+    fn deduplicate(&mut self, id: Identity, at: usize) -> Option<usize> {
+        let within = self.duration();
+        self.add_keyed(Op::Deduplicate { within, id }, at)
+    }
+
+    /// Writes one topic from two streams: before and after another operator, or from two branches or sources.
+    fn sinks_of_one_topic(&mut self, at: usize) -> Option<usize> {
+        let sink = Op::Tap(Tap::To);
+        if self.one_in(2) {
+            let first = self.stateless(sink, at)?;
+            let later = self.chain(first, 1)?;
+            return self.stateless(sink, later);
+        }
+        let [first, second] = self.two_inputs(at)?;
+        self.stateless(sink, first)?;
+        self.stateless(sink, second)
+    }
+
+    /// Joins or merges a stream with results that derive from it through a repartition topic.
+    fn meet_own_results(&mut self, at: usize) -> Option<usize> {
         let stream = self.stream(at)?;
         let rekeyed = self.select_key(stream)?;
+        let results = self.add_keyed(Op::Aggregate { ttl: None }, rekeyed)?;
+        let length = self.pick(&[0, 0, 1]);
+        let results = self.chain(results, length)?;
+        let inputs = self.pick(&[[stream, results], [results, stream]]);
+        match self.draw.next_below(5) {
+            0 => self.merge_both(inputs),
+            1 => self.look_up_in(None, [stream, results]),
+            2 => self.add_on_both(Op::Aggregate { ttl: None }, inputs),
+            _ => {
+                let join = self.pick(&[JoinType::Inner, JoinType::Left, JoinType::Outer]);
+                let op = self.join_op(join, at);
+                self.add_on_both(op, inputs)
+            }
+        }
+    }
+
+    /// Adds a foreign-key join and the next operator. A uniform choice would rarely give any one of these pairs.
+    fn follow_foreign_key_join(&mut self, at: usize) -> Option<usize> {
+        let left = self.one_in(2);
+        let join = self.add_on_tables(Op::ForeignKey { left }, at)?;
+        self.plan.nodes[join].name = Some("foreign-key join");
+        self.chain(join, 1)
+    }
+
+    fn rekey(&mut self, by: Rekeying, at: usize) -> Option<usize> {
+        let stream = self.stream(at)?;
+        let rekeyed = self.change_key(by, stream)?;
         if self.is_exact() {
             return Some(rekeyed);
         }
@@ -112,7 +196,11 @@ impl Generator<'_> {
     }
 
     fn merge(&mut self, at: usize) -> Option<usize> {
-        let [left, right] = self.two_inputs(at)?;
+        let inputs = self.two_inputs(at)?;
+        self.merge_both(inputs)
+    }
+
+    fn merge_both(&mut self, [left, right]: [usize; 2]) -> Option<usize> {
         let inputs = [self.stream(left)?, self.stream(right)?];
         self.add(Op::Merge, &inputs)
     }
@@ -200,21 +288,27 @@ impl Generator<'_> {
         self.add_on_streams(op, at)
     }
 
-    fn join(&mut self, join: JoinType, at: usize) -> Option<usize> {
+    fn join_op(&mut self, join: JoinType, at: usize) -> Op {
         let (before, after, grace) = (self.pick(&[0, 10, 30]), self.pick(&[10, 30]), self.grace(at));
-        self.add_on_streams(
-            Op::Join(Join {
-                join,
-                before,
-                after,
-                grace,
-            }),
-            at,
-        )
+        Op::Join(Join {
+            join,
+            before,
+            after,
+            grace,
+        })
+    }
+
+    fn join(&mut self, join: JoinType, at: usize) -> Option<usize> {
+        let op = self.join_op(join, at);
+        self.add_on_streams(op, at)
     }
 
     fn lookup(&mut self, grace: Option<i64>, at: usize) -> Option<usize> {
-        let [stream, table] = self.two_inputs(at)?;
+        let inputs = self.two_inputs(at)?;
+        self.look_up_in(grace, inputs)
+    }
+
+    fn look_up_in(&mut self, grace: Option<i64>, [stream, table]: [usize; 2]) -> Option<usize> {
         let table = match grace.is_some() || self.one_in(8) {
             true => self.add_keyed(Op::Versioned, table)?,
             false => self.table(table, false)?,

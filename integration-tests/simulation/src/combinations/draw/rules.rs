@@ -3,7 +3,7 @@
 
 use super::super::functions::Algebra;
 use super::super::plan::{
-    Calls, Contract, Defined, Emit, Join, JoinType, Node, Op, OutputShape, Plan, Window, Windows,
+    Calls, Contract, Defined, Emit, Join, JoinType, Node, Op, OutputShape, Plan, Selection, Window, Windows,
 };
 
 /// The names of the operators that may be downstream of a foreign-key join. They are those of [`converges`].
@@ -40,7 +40,7 @@ pub(in super::super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<No
         Op::SourceTable { .. } | Op::ToTable { .. } | Op::Versioned | Op::Aggregate { .. } | Op::TableMap { .. } => {
             OutputShape::Table
         }
-        Op::TopValues { .. } => OutputShape::Table,
+        Op::TopValues { .. } | Op::Count => OutputShape::Table,
         _ if converges(op) => OutputShape::Table,
         _ => OutputShape::Stream,
     };
@@ -62,6 +62,7 @@ pub(in super::super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<No
     }
     let algebra = match op {
         _ if defined == Defined::Ids => Algebra::Union,
+        Op::Count => Algebra::Sum,
         Op::Aggregate { .. } | Op::Window(_) | Op::Regroup { .. } if input != Defined::Sequence => Algebra::Sum,
         _ => Algebra::Mix,
     };
@@ -152,7 +153,7 @@ fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defi
         Op::Filter { .. } | Op::FlatMap | Op::SelectKey { .. } | Op::Repartition { .. } | Op::ToStream => Some(input),
         Op::Async { calls, .. } if calls != Calls::Stateful => Some(input),
         Op::Window(_) if is_final => Some(Defined::Records),
-        Op::Window(_) | Op::Aggregate { ttl: None } => Some(Defined::LastValues),
+        Op::Window(_) | Op::Aggregate { ttl: None } | Op::Count => Some(Defined::LastValues),
         _ => None,
     }
 }
@@ -171,6 +172,7 @@ fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
         Op::TableJoin(join) => join != JoinType::Inner,
         // These operators replace values instead of accumulating them, so they drop IDs.
         Op::SourceTable { .. } | Op::ToTable { .. } | Op::TopN { .. } | Op::ForeignKey { .. } => false,
+        Op::Count => false,
         _ => op.ttl().is_none(),
     }
 }
@@ -194,16 +196,23 @@ pub(super) fn forwards_all_rows(plan: &Plan, n: usize) -> bool {
 
 /// Returns whether records with equal keys can be in different tasks. After the repartition that `deduplicate` or
 /// `process_values` adds, they cannot, although the DSL still assumes a changed key.
-pub(super) fn is_scattered(plan: &Plan, n: usize) -> bool {
+pub(in super::super) fn is_scattered(plan: &Plan, n: usize) -> bool {
     let node = &plan.nodes[n];
     match node.op {
         Op::Deduplicate { .. } | Op::Collections { fixed_key: true, .. } => false,
         Op::Async {
             calls: Calls::Records, ..
         } => true,
-        Op::Filter { .. } | Op::FlatMap | Op::Async { .. } | Op::GlobalJoin { .. } | Op::Punctuate { .. } => {
-            is_scattered(plan, node.inputs[0])
-        }
+        Op::Filter {
+            by: Selection::MergedBranches,
+            ..
+        } => node.rekeyed,
+        Op::Filter { .. }
+        | Op::FlatMap
+        | Op::Tap(_)
+        | Op::Async { .. }
+        | Op::GlobalJoin { .. }
+        | Op::Punctuate { .. } => is_scattered(plan, node.inputs[0]),
         _ => node.rekeyed,
     }
 }

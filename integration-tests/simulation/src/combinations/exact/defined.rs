@@ -4,24 +4,37 @@
 
 use millstream::dsl::topology::Risk;
 
-use super::super::draw::converges;
+use super::super::draw::{converges, is_scattered};
 use super::super::functions::Algebra;
-use super::super::plan::{Calls, Defined, Op, Plan};
+use super::super::plan::{Calls, Defined, Node, Op, Plan, SHARED, Tap};
+use super::ties;
+
+impl Plan {
+    fn exempts_ties(&self) -> bool {
+        self.exact.iter().any(|exact| exact.exempts_ties)
+    }
+
+    /// Returns what is defined about the records that the tap `n` writes to a topic.
+    pub(in super::super) fn defined_in_sink(&self, n: usize) -> Defined {
+        let is_shared = self.side_topic(n, 0).is_some_and(|topic| topic == SHARED);
+        let has_ties = self.exempts_ties() && is_scattered(self, n) && ties::has_ties_in_several_tasks(self, n);
+        match (is_shared && self.accepts(Risk::OutputOrder)) || has_ties || self.source_with_split_keys(n).is_some() {
+            true => self.nodes[n].defined.max(Defined::Records),
+            false => self.nodes[n].defined,
+        }
+    }
+}
 
 /// Sets `Node::defined`, and moves the output to the last node about which something is defined.
-///
-/// Fails if results are undefined although no accepted risk explains that.
-pub(super) fn restrict_comparison(plan: &mut Plan) -> Result<(), String> {
-    // An observed join defines all its updates, but the model has only the final table.
-    let has_join = plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
-    let risks = [Risk::IntermediateResults, Risk::Feedback, Risk::Reordering];
-    let is_explained = risks.into_iter().any(|risk| plan.accepts(risk));
+pub(super) fn restrict_comparison(plan: &mut Plan) {
     for n in 0..plan.nodes.len() {
-        let (op, defined) = (plan.nodes[n].op, of_node(plan, n));
-        if defined == Defined::Nothing && !is_explained && !has_join && !keeps_last_update(op) {
-            return Err(format!("no rejection, although the results of {op:?} are undefined"));
+        let (op, input) = (plan.nodes[n].op, of_input(plan, n));
+        if plan.exempts_ties() && input != Defined::Sequence && matches!(op, Op::Aggregate { .. } | Op::Regroup { .. })
+        {
+            // The final sums can still be compared.
+            plan.nodes[n].algebra = Algebra::Sum;
         }
-        plan.nodes[n].defined = defined;
+        plan.nodes[n].defined = of_output(&plan.nodes[n], input);
     }
     let (nodes, last) = (&plan.nodes, plan.nodes.len() - 1);
     let is_comparable = |n: &usize| nodes[*n].defined != Defined::Nothing && nodes[*n].can_end();
@@ -30,28 +43,37 @@ pub(super) fn restrict_comparison(plan: &mut Plan) -> Result<(), String> {
         .max_by_key(|n| !nodes[*n].inputs.is_empty());
     let output = earlier.filter(|_| nodes[last].defined == Defined::Nothing);
     plan.exact_mut().output = output;
-    Ok(())
 }
 
-fn of_node(plan: &Plan, n: usize) -> Defined {
+fn of_input(plan: &Plan, n: usize) -> Defined {
     let node = &plan.nodes[n];
     let has_race = node.inputs.len() > 1
         && (plan.accepts(Risk::Feedback) || (plan.accepts(Risk::Reordering) && follows_call(plan, n)));
     let best = if has_race { Defined::Records } else { Defined::Sequence };
-    let input = node
-        .inputs
-        .iter()
-        .map(|n| plan.nodes[*n].defined)
-        .fold(best, Defined::max);
+    let ties = plan.exempts_ties().then(|| ties::limit(plan, n));
+    // If one record updates both tables of a join, the manual does not say how the responses of several tasks interleave.
+    let has_tied_responses = || plan.partitions > 1 && ties::shares_source(plan, n);
+    let skips_updates = matches!(node.op, Op::ForeignKey { .. })
+        && (plan.accepts(Risk::IntermediateResults) || !is_observed(plan, n) || has_tied_responses());
+    let inputs = node.inputs.iter().map(|n| plan.nodes[*n].defined);
+    inputs
+        .chain(ties)
+        .chain(skips_updates.then_some(Defined::LastValues))
+        .fold(best, Defined::max)
+}
+
+fn of_output(node: &Node, input: Defined) -> Defined {
     match (input, node.op) {
         (Defined::Nothing, _) => Defined::Nothing,
-        (_, Op::ForeignKey { .. }) => Defined::LastValues,
         (Defined::Sequence, _) => Defined::Sequence,
         (_, Op::Regroup { .. }) if node.algebra != Algebra::Sum => Defined::Nothing,
+        (Defined::Records, Op::Aggregate { ttl: None } | Op::Count) if node.algebra == Algebra::Sum => {
+            Defined::LastValues
+        }
         (_, op) if converges(op) => Defined::LastValues,
         (
             Defined::Records,
-            Op::Merge | Op::Filter { .. } | Op::FlatMap | Op::SelectKey { .. } | Op::Repartition { .. },
+            Op::Merge | Op::Filter { .. } | Op::FlatMap | Op::Tap(_) | Op::SelectKey { .. } | Op::Repartition { .. },
         ) => Defined::Records,
         _ => Defined::Nothing,
     }
@@ -62,13 +84,19 @@ fn follows_call(plan: &Plan, n: usize) -> bool {
     matches!(node.op, Op::Async { .. }) || node.inputs.iter().any(|input| follows_call(plan, *input))
 }
 
-/// Returns whether the last result of a key eventually depends only on its last update, so that no rejection is due. The
-/// model still cannot predict the output: `suppress` may hold that update, and `ToStream` gives each tombstone a value.
+/// Returns whether an operator downstream of node `n` needs more than the last update of each key.
+fn is_observed(plan: &Plan, n: usize) -> bool {
+    let mut children = (n..plan.nodes.len()).filter(|child| plan.nodes[*child].inputs.contains(&n));
+    children.any(|child| !keeps_last_update(plan.nodes[child].op) || is_observed(plan, child))
+}
+
+/// Returns whether the last result of a key depends only on its last update. The model may still be unable to predict
+/// that result, because `ToStream` gives each tombstone a value.
 fn keeps_last_update(op: Op) -> bool {
     match op {
         Op::Async { calls, .. } => calls != Calls::Stateful,
-        Op::GlobalJoin { versioned } => !versioned,
-        Op::ToStream | Op::TimeLimit(_) | Op::Repartition { .. } | Op::Punctuate { .. } => true,
+        Op::GlobalJoin { versioned, inner } => !versioned && !inner,
+        Op::ToStream | Op::Tap(Tap::To) | Op::Repartition { .. } | Op::Punctuate { .. } => true,
         _ => converges(op),
     }
 }

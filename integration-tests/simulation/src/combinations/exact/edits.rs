@@ -7,7 +7,7 @@ use millstream::dsl::topology::Risk;
 
 use super::super::draw;
 use super::super::functions::Timers;
-use super::super::plan::{Node, Op, OutputShape, Plan, TableCopy, source_topic};
+use super::super::plan::{Node, Op, OutputShape, Plan, Selection, TableCopy, source_topic};
 use super::rejections;
 
 const IMPLICIT: Op = Op::Repartition { explicit: false };
@@ -17,7 +17,7 @@ type Edit = fn(&mut Plan, usize) -> Option<()>;
 
 /// `(words of the rejection, name in reports, edit)`. Smaller edits are first.
 #[rustfmt::skip]
-const ADVICE: [(&str, &str, Edit); 11] = [
+const ADVICE: [(&str, &str, Edit); 12] = [
     (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[0])),
     (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[1])),
     (rejections::ADDED_TOPIC, "state an added topic", repartition_only_input),
@@ -29,6 +29,7 @@ const ADVICE: [(&str, &str, Edit); 11] = [
     ("before top_n, add", "give ranked windows a TTL", expire_ranked_windows),
     ("versioned_global_table(", "version the global table", version_global_table),
     ("set_timer", "replace a punctuation with timers", use_timers),
+    ("with Processing::hold", "declare the hold", declare_hold),
 ];
 
 /// The risks that a plan can have.
@@ -134,8 +135,27 @@ fn expire_ranked_windows(plan: &mut Plan, n: usize) -> Option<()> {
 }
 
 fn version_global_table(plan: &mut Plan, n: usize) -> Option<()> {
-    let op = &mut plan.nodes[n].op;
-    (*op == Op::GlobalJoin { versioned: false }).then(|| *op = Op::GlobalJoin { versioned: true })
+    match &mut plan.nodes[n].op {
+        Op::GlobalJoin {
+            versioned: versioned @ false,
+            ..
+        } => *versioned = true,
+        _ => return None,
+    }
+    Some(())
+}
+
+fn declare_hold(plan: &mut Plan, n: usize) -> Option<()> {
+    match &mut plan.nodes[n].op {
+        Op::Filter {
+            by: Selection::Processor {
+                declares_hold: declares @ false,
+            },
+            ..
+        } => *declares = true,
+        _ => return None,
+    }
+    Some(())
 }
 
 fn use_timers(plan: &mut Plan, n: usize) -> Option<()> {

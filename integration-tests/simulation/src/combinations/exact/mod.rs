@@ -6,6 +6,7 @@ mod defined;
 mod edits;
 pub(super) mod producers;
 mod rejections;
+mod ties;
 
 use std::collections::BTreeSet;
 
@@ -28,6 +29,10 @@ pub(super) struct Exact {
     prefers_risks: bool,
     /// Whether the sources keep the default handler, which stops at the first rejected record.
     has_default_handler: bool,
+    /// Whether the topics that `exact()` adds to direct branches stay implicit, because no model needs to know them.
+    keeps_added_topics: bool,
+    /// Whether results count as undefined if they may depend on the partition count.
+    pub(super) exempts_ties: bool,
     pub(super) edits: Vec<&'static str>,
     pub(super) accepted: Vec<Risk>,
     /// The node that writes the output topic, if it is not the last.
@@ -35,6 +40,14 @@ pub(super) struct Exact {
 }
 
 impl Exact {
+    /// Returns correct producers, for a plan that is compared without the model.
+    pub(super) fn without_model() -> Self {
+        Self {
+            keeps_added_topics: true,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn draw(draw: &mut SeedRng, plan: &Plan) -> Self {
         Self {
             producers: plan.sources().map(|_| Producers::draw(draw)).collect(),
@@ -69,7 +82,7 @@ pub(super) fn edit_until_accepted(plan: &mut Plan) -> Result<Results, String> {
             continue;
         }
         let output = plan.output_node();
-        defined::restrict_comparison(plan)?;
+        defined::restrict_comparison(plan);
         if output != plan.output_node() {
             // The new place of the sink can cause a rejection.
             continue;

@@ -79,7 +79,7 @@ impl Plan {
             Op::Source { partitions: 2.. } if producers.partitioner == KeyHash::Both && !producers.is_repartitioned => {
                 Some(n)
             }
-            Op::Filter { .. } | Op::FlatMap | Op::GlobalJoin { .. } | Op::Punctuate { .. } => of_input(0),
+            Op::Filter { .. } | Op::FlatMap | Op::Tap(_) | Op::GlobalJoin { .. } | Op::Punctuate { .. } => of_input(0),
             Op::Async { calls, .. } if calls != Calls::Stateful => of_input(0),
             Op::Merge => of_input(0).filter(|source| of_input(1) == Some(*source)),
             _ => None,

@@ -11,25 +11,19 @@ use super::super::case::{BACKLOG_ORIGIN_MS as ORIGIN, with_topics};
 use super::super::plan::{APPLICATION, Input, Op, Plan, partition};
 use super::producers;
 
-const TOLERATED: [&str; 2] = [
-    "finds a duplicate only in the partition",
-    "cannot wait for the foreign-key join",
-];
-
 /// The model must know every topic. One that `exact()` adds to a direct branch therefore counts as a rejection, whose edit
 /// puts it into the plan.
 pub(super) const ADDED_TOPIC: &str = "the model lacks an added topic";
 
-/// Returns the rejections of `build()`, or else that of a processor's `init`. Any other warning is an error.
+/// Returns the rejections or warnings of `build()`, or else the rejection of a processor's `init`. An exact topology
+/// only warns where an earlier release has accepted it, and the advice of a warning must work too.
 pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     let topology = match build::declare(plan, plan.nodes.len(), Some(plan.output_node()), ORIGIN)?.build() {
         Ok(topology) => topology,
         Err(error) => return Ok(error.violations.iter().map(ToString::to_string).collect()),
     };
-    // Released programs have these, so they are no rejections. They leave defined what the model compares.
-    let is_tolerated = |text: &&String| TOLERATED.iter().any(|words| text.contains(words));
-    if let Some(warning) = topology.warnings().iter().find(|text| !is_tolerated(text)) {
-        return Err(format!("build() warns: {warning}"));
+    if !topology.warnings().is_empty() {
+        return Ok(topology.warnings().to_vec());
     }
     let sources = topology.source_topics();
     let added = sources
@@ -37,7 +31,7 @@ pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
         .filter(|source| source.topic.name().ends_with("-direct-repartition"));
     let added =
         Vec::from_iter(added.map(|source| format!("combinations/build/: {ADDED_TOPIC}: {}", source.topic.name())));
-    if !added.is_empty() {
+    if !added.is_empty() && plan.exact.iter().all(|exact| !exact.keeps_added_topics) {
         return Ok(added);
     }
     if !plan.nodes.iter().any(|node| matches!(node.op, Op::Punctuate { .. })) {

@@ -1,7 +1,7 @@
 //! The model of joins of streams and tables. `n` is always the index of a node, and side 0 is the left input.
 
 use super::super::functions::{MANY_KEYS, foreign_key, many_keys};
-use super::super::plan::{GLOBAL_VERSIONS, Join, JoinType, Key, Op};
+use super::super::plan::{Defined, GLOBAL_LEAD_MS, GLOBAL_VERSIONS, Join, JoinType, Key, Op};
 use super::{Model, Record, WorkKind};
 
 impl Model<'_> {
@@ -115,12 +115,17 @@ impl Model<'_> {
         self.forward(n, record.with(value));
     }
 
-    pub(super) fn join_global(&mut self, n: usize, versioned: bool, record: Record) {
+    pub(super) fn join_global(&mut self, n: usize, versioned: bool, inner: bool, record: Record) {
+        let algebra = self.plan.nodes[n].algebra;
         let row = GLOBAL_VERSIONS.partition_point(|from| !versioned || *from <= record.time);
-        self.forward(
-            n,
-            record.with(self.plan.nodes[n].algebra.tag(record.value(), row as i64)),
-        );
+        let value = algebra.tag(record.value(), row as i64);
+        if !inner {
+            self.forward(n, record.with(value));
+        } else if row > 0 && algebra.keeps(record.key.id, record.value(), 3) {
+            // The timestamp of a version is the time at which it took effect.
+            let timestamp = GLOBAL_VERSIONS[row - 1] - if versioned { 0 } else { GLOBAL_LEAD_MS };
+            self.forward(n, record.with(algebra.tag(value, timestamp)));
+        }
     }
 
     pub(super) fn join_tables(&mut self, n: usize, join: JoinType, side: usize, update: Record) {
@@ -140,24 +145,78 @@ impl Model<'_> {
         }
     }
 
-    /// Applies an update to a foreign-key join. Only the final table is defined, so this ignores partitions and
-    /// timestamps. Results are queued in the response topic, so the table's other operators receive the update first.
+    /// Receives an update of either table of a foreign-key join. If the updates are observed, their order matters: those
+    /// of the primary table pass the subscription topic. Those of the foreign table pass a further topic if the
+    /// subscriptions derive from its input.
     pub(super) fn join_foreign(&mut self, n: usize, left: bool, side: usize, update: Record) {
+        if self.plan.nodes[n].defined == Defined::Sequence && (side == 0 || self.foreign_input_subscribes(n)) {
+            self.states[n].unjoined.push(((side, self.partition), update));
+        } else {
+            self.respond(n, left, side, update);
+        }
+    }
+
+    fn foreign_input_subscribes(&self, n: usize) -> bool {
+        let [primary, foreign] = [0, 1].map(|side| self.plan.nodes[n].inputs[side]);
+        let (before_primary, mut pending) = (self.plan.upstream(primary), vec![foreign]);
+        while let Some(at) = pending.pop() {
+            let node = &self.plan.nodes[at];
+            if before_primary.contains(&at) {
+                return true;
+            }
+            pending.extend(node.inputs.iter().filter(|_| !node.op.has_repartition_topic()));
+        }
+        false
+    }
+
+    /// Returns whether the table of node `n` is computed at each lookup. The plans map the lists of both rankings.
+    fn is_view(&self, n: usize) -> bool {
+        match self.plan.nodes[n].op {
+            Op::TimeLimit(_) => self.is_view(self.plan.nodes[n].inputs[0]),
+            op => matches!(op, Op::TableFilter { .. } | Op::TopN { .. } | Op::TopValues { .. }),
+        }
+    }
+
+    pub(super) fn read_subscriptions(&mut self, n: usize, left: bool) {
+        let mut updates = std::mem::take(&mut self.states[n].unjoined);
+        updates.sort_by_key(|(writer, _)| *writer);
+        for ((side, _), update) in updates {
+            self.respond(n, left, side, update);
+        }
+    }
+
+    /// Applies an update to a foreign-key join. Results are queued in the response topic, so the table's other operators
+    /// receive the update first. Unless the updates are observed, only the final table is defined.
+    fn respond(&mut self, n: usize, left: bool, side: usize, update: Record) {
+        let is_observed = self.plan.nodes[n].defined == Defined::Sequence;
+        let target = |row: &Record| row.new.map(|value| Key::plain(foreign_key(row.key.id, value)));
+        let is_view = self.is_view(self.plan.nodes[n].inputs[1]);
         let rows = &mut self.states[n].logs[side];
+        let old_target = rows.iter().find(|row| row.key == update.key).and_then(target);
         rows.retain(|row| row.key != update.key);
         rows.push(update);
-        let target = |row: &Record| row.new.map(|value| Key::plain(foreign_key(row.key.id, value)));
         let mut affected = self.states[n].logs[0].clone();
         affected.retain(|row| Some(update.key) == if side == 0 { Some(row.key) } else { target(row) });
+        if is_observed {
+            affected.sort_by_key(|row| row.key);
+        }
         let cause = self.partition;
         for row in affected {
             // The task of the primary row writes every result of that row.
             self.partition = self.plan.internal_partition(row.key.id);
-            let other = self.states[n].logs[1]
-                .iter()
-                .find(|other| Some(other.key) == target(&row));
+            // The deletion of a row from an inner join is sent to its last foreign key.
+            let foreign = target(&row).or(old_target.filter(|_| !left));
+            let mut others = self.states[n].logs[1].iter();
+            let other = others.find(|other| Some(other.key) == foreign && other.new.is_some());
             let new = self.joined_value(n, join_type(left), [row.new, other.and_then(|other| other.new)]);
-            self.send(n, Record { new, ..row });
+            if !is_observed {
+                self.send(n, Record { new, ..row });
+            } else if new.is_some() || side == 1 || old_target.is_some_and(|old| is_view || Some(old) != target(&row)) {
+                // As in Kafka Streams, a primary row without a result causes a tombstone only if it leaves a foreign key.
+                // If the foreign table has no store of its own, each update of an existing row does.
+                let time = other.map_or(update.time, |other| other.time.max(update.time));
+                self.send(n, Record { new, time, ..row });
+            }
         }
         self.partition = cause;
     }

@@ -51,6 +51,7 @@ fn has_store(op: Op) -> bool {
             | Op::Filter { .. }
             | Op::FlatMap
             | Op::SelectKey { .. }
+            | Op::Tap(_)
             | Op::GlobalJoin { .. }
             | Op::Punctuate { .. }
     )

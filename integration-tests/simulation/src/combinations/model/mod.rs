@@ -15,6 +15,8 @@ mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::draw::is_scattered;
+use super::effects::Effect;
 use super::plan::{Input, Key, Op, Plan, TableCopy};
 
 /// Earlier than any record.
@@ -84,15 +86,18 @@ struct State {
     highest: BTreeMap<i32, i64>,
     /// The unread records of the node's repartition topic, each with the lane and the partition that wrote it.
     topic: Vec<((usize, i32), Record)>,
+    /// The updates that the foreign side of a join has not read yet, each with its side and the partition that wrote it.
+    unjoined: Vec<((usize, i32), Record)>,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Results {
     pub(super) output: Vec<Record>,
-    /// The late records, each with the node that rejected it.
-    pub(super) late: Vec<(usize, Record)>,
-    /// The clock at each record of `output`, and at each of `late`.
+    /// The late records and those that taps write, each with its node.
+    pub(super) side: Vec<(usize, Record)>,
+    /// The clock at each record of `output`, and at each of `side`.
     pub(super) clocks: [Vec<i64>; 2],
+    pub(super) effects: BTreeSet<Effect>,
     /// The number of records that were late for at least one window or row.
     pub(super) late_updates: usize,
     /// The kinds of input that occurred whose results only an exact topology defines.
@@ -113,6 +118,8 @@ struct Model<'a> {
     lanes: Vec<usize>,
     /// The lane of the current record or due work.
     lane: usize,
+    /// The unread records of the repartition topics before the sinks of taps, as `(writer, node, record)`.
+    before_sinks: Vec<((usize, i32), usize, Record)>,
     steps: usize,
     results: Results,
 }
@@ -142,6 +149,7 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         partition: 0,
         lanes: lanes::of_nodes(plan),
         lane: 0,
+        before_sinks: Vec::new(),
         steps: 0,
         results: Results::default(),
     };
@@ -229,6 +237,9 @@ impl Model<'_> {
     /// Delivers the unread records of all repartition topics, in node order. Within a topic, writers go by lane and partition.
     fn read_topics(&mut self) {
         for n in 0..self.states.len() {
+            if let Op::ForeignKey { left } = self.plan.nodes[n].op {
+                self.read_subscriptions(n, left);
+            }
             let mut records = std::mem::take(&mut self.states[n].topic);
             records.sort_by_key(|(writer, _)| *writer);
             for (_, record) in records {
@@ -241,6 +252,10 @@ impl Model<'_> {
                 }
                 self.run_overdue_work(n);
             }
+        }
+        self.before_sinks.sort_by_key(|(writer, ..)| *writer);
+        for (_, n, record) in std::mem::take(&mut self.before_sinks) {
+            self.write_side(n, record);
         }
         (0..self.states.len()).for_each(|n| self.remember_table(n));
     }
@@ -285,10 +300,23 @@ impl Model<'_> {
 
     fn late(&mut self, n: usize, record: Record) {
         self.results.late_updates += 1;
+        self.write_side(n, record);
+    }
+
+    fn write_side(&mut self, n: usize, record: Record) {
         if self.plan.writes(self.clock, false) {
-            self.results.late.push((n, record));
+            self.results.side.push((n, record));
             self.results.clocks[1].push(self.clock);
         }
+    }
+
+    fn tap(&mut self, n: usize, record: Record) {
+        match self.plan.side_topic(n, record.value()) {
+            None => _ = self.results.effects.insert((n, record.key.id, record.value())),
+            Some(_) if is_scattered(self.plan, n) => self.before_sinks.push(((self.lane, self.partition), n, record)),
+            Some(_) => self.write_side(n, record),
+        }
+        self.forward(n, record);
     }
 
     fn forward(&mut self, n: usize, record: Record) {
@@ -311,17 +339,19 @@ impl Model<'_> {
         let (id, value) = (record.key.id, record.value());
         match op {
             Op::Source { .. } | Op::Merge | Op::Punctuate { .. } => self.forward(n, record),
-            Op::Filter { modulus } if algebra.keeps(id, value, modulus) => self.forward(n, record),
+            Op::Filter { modulus, .. } if algebra.keeps(id, value, modulus) => self.forward(n, record),
             Op::Filter { .. } => {}
             Op::FlatMap => {
                 for copy in algebra.copies(id, value) {
                     self.forward(n, record.with(copy));
                 }
             }
-            Op::SelectKey { keys } => {
-                let key = Key::plain(algebra.new_key(id, value, keys));
-                self.forward(n, Record { key, ..record });
+            Op::SelectKey { keys, by } => {
+                for (key, value) in algebra.rekeyed(by, id, value, keys) {
+                    self.forward(n, Record::of(Key::plain(key), value, record.time));
+                }
             }
+            Op::Tap(_) => self.tap(n, record),
             Op::ToStream => {
                 let value = algebra.update(record.key, record.new);
                 self.forward(n, Record::of(Key::plain(id), value, record.time));
@@ -330,11 +360,11 @@ impl Model<'_> {
             // The results keep the order in which their keys were read.
             Op::ManyResult => self.states[n].topic.push(((0, 0), record)),
             Op::TableCopy(_) => self.update_table(n, record, record.new),
-            Op::GlobalJoin { versioned } => self.join_global(n, versioned, record),
+            Op::GlobalJoin { versioned, inner } => self.join_global(n, versioned, inner, record),
             Op::Timers(timers) => self.process_keyed(n, timers, record),
             Op::Async { calls, .. } => self.call(n, calls, record),
             Op::Rolling(op) => self.rolling(n, op, side, record),
-            Op::Deduplicate { within } => self.deduplicate(n, within, record),
+            Op::Deduplicate { within, id } => self.deduplicate(n, within, id, record),
             Op::Collections { ttl, .. } => self.collect(n, ttl, record),
             Op::Window(window) => self.aggregate_windows(n, window, record),
             Op::Join(join) => self.join_streams(n, join, side, record),
@@ -354,6 +384,7 @@ impl Model<'_> {
                 },
             ),
             Op::Aggregate { .. } => self.aggregate(n, record),
+            Op::Count => self.aggregate(n, record.with(1)),
             Op::TableFilter { modulus } => self.filter_table(n, modulus, record),
             Op::Regroup { groups } => self.regroup(n, groups, record),
             Op::TopValues { n: length, weights, .. } => self.add_weight(n, (length, weights), record),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::functions::{Event, LIST_LENGTH, Timers, map_field};
-use super::super::plan::{Calls, RollingOp};
+use super::super::plan::{Calls, Identity, RollingOp};
 use super::{DueWork, Model, Record, WorkKind};
 
 impl Model<'_> {
@@ -139,9 +139,14 @@ impl Model<'_> {
         algebra.tag_features(record.value(), exact, floats)
     }
 
-    pub(super) fn deduplicate(&mut self, n: usize, within: i64, record: Record) {
+    pub(super) fn deduplicate(&mut self, n: usize, within: i64, id: Identity, record: Record) {
         let (time, algebra) = (self.observe(n, record.time), self.plan.nodes[n].algebra);
-        let identity = |r: &Record| algebra.identity(r.key.id, r.value());
+        let identity = |r: &Record| {
+            (
+                (id == Identity::PerKey).then_some(r.key),
+                algebra.identity(id, r.key.id, r.value()),
+            )
+        };
         let is_original = |r: &&Record| identity(r) == identity(&record) && (r.time - record.time).abs() <= within;
         match self.states[n].logs[0].iter().filter(is_original).map(|r| r.time).max() {
             // The documentation allows `deduplicate` to overlook a duplicate that arrives more than `within` late.

@@ -88,10 +88,12 @@ impl Model<'_> {
     }
 
     /// Adds a record to an aggregate. With one input the node is a `reduce`, so its first value becomes the aggregate.
-    /// A cogroup starts at zero instead.
+    /// A cogroup or a count starts at zero instead.
     pub(super) fn fold(&self, n: usize, before: Option<Record>, record: Record) -> Record {
         let node = &self.plan.nodes[n];
-        let all = before.map(Record::value).or((node.inputs.len() > 1).then_some(0));
+        let all = before
+            .map(Record::value)
+            .or((node.inputs.len() > 1 || node.op == Op::Count).then_some(0));
         Record {
             key: record.key,
             new: all.map(|all| node.algebra.add(all, record.value())).or(record.new),

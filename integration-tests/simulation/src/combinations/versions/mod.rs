@@ -4,12 +4,12 @@ mod service;
 use std::collections::BTreeSet;
 
 use millstream::prelude::*;
-use millstream::testing::{Run, SeenRecord, Simulator};
+use millstream::testing::{Run, Simulator};
 use millstream::versions::InDoubt;
 
 use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, in_group, pick};
 use super::case::{Adjust, NOW_MS, with_topics};
-use super::compare::{decode_number, difference, expected, sequences};
+use super::compare::{difference, expected, found, sequences};
 use super::exact::{edit_until_accepted, producers};
 use super::model::{self, Results};
 use super::plan::{APPLICATION, Defined, OUTPUT, Op, Plan};
@@ -29,7 +29,6 @@ pub(super) fn plans(draw: &mut SeedRng) -> [(Plan, Results); 2] {
     let globals = |plan: &Plan| {
         BTreeSet::from_iter((0..plan.nodes.len()).filter(|n| matches!(plan.nodes[*n].op, Op::GlobalJoin { .. })))
     };
-    draw.is_recorded = false;
     loop {
         let Some(first) = accepted(draw::exact_plan(draw).0) else {
             continue;
@@ -146,9 +145,9 @@ fn defined(both: Both<'_>, topic: &str) -> Defined {
 /// Returns the model's records of a topic whose clock is after `after` and up to `until`.
 fn between((plan, results): (&Plan, &Results), topic: &str, (after, until): (i64, i64)) -> Vec<(i64, i64, i64)> {
     let is_within = |clock: &i64| ORIGIN + clock > after && ORIGIN + clock <= until;
-    let (mut part, [mut output, mut late]) = (results.clone(), results.clocks.each_ref().map(|clocks| clocks.iter()));
+    let (mut part, [mut output, mut side]) = (results.clone(), results.clocks.each_ref().map(|clocks| clocks.iter()));
     part.output.retain(|_| output.next().is_some_and(is_within));
-    part.late.retain(|_| late.next().is_some_and(is_within));
+    part.side.retain(|_| side.next().is_some_and(is_within));
     let writers = plan.outputs().into_iter().filter(|output| output.1 == topic);
     writers
         .flat_map(|(node, ..)| expected(plan, &part, node, topic))
@@ -156,17 +155,7 @@ fn between((plan, results): (&Plan, &Results), topic: &str, (after, until): (i64
 }
 
 fn compare(both: Both<'_>, run: &Run, topic: &str, is_table: bool) -> Result<u64, String> {
-    let decode = |r: &SeenRecord| {
-        (
-            decode_number(r.key.as_deref()),
-            decode_number(r.value.as_deref()),
-            r.timestamp - ORIGIN,
-        )
-    };
-    let (found, last) = (
-        Vec::from_iter(run.records(topic).iter().map(decode)),
-        both[run.switches().len() % 2],
-    );
+    let (found, last) = (found(run, topic, ORIGIN), both[run.switches().len() % 2]);
     let (mut before, mut in_doubt, mut from) = (Vec::new(), Vec::new(), i64::MIN);
     for (n, switch) in run.switches().iter().enumerate().filter(|_| !is_table) {
         let certain = switch.in_doubt_from.map_or(switch.clock, |first| from.max(first - 1));
