@@ -125,7 +125,10 @@ impl TopologyWriter {
         let open = self
             .open_hazards()
             .filter(|hazard| matches!(hazard.severity, Severity::Warning | Severity::Tolerated));
-        let warnings = open.map(|hazard| hazard.site.append_location(hazard.text.clone()));
+        let warnings = open.map(|hazard| match hazard.severity {
+            Severity::Tolerated => hazard.site(self).append_location(hazard.text.clone()),
+            _ => hazard.site.append_location(hazard.text.clone()),
+        });
         // Released programs build with `Risk::Feedback` and a race, so they cannot be rejected. But if they also read
         // their own output, that may be all that they meant to accept.
         let has_cycle = |hazard: &Hazard| hazard.risk == Some(Risk::Feedback) && !hazard.is_race;
