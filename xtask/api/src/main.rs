@@ -96,7 +96,7 @@ fn missing_lines<'a>(baseline_api: &'a str, current_api: &str) -> Vec<&'a str> {
     let renamed = renamed_structs(baseline_api, current_api);
     let has_signature = |line: &str| {
         let line = without_modules(line);
-        bare.contains(&line) || bare.contains(&with_new_names(&line, &renamed))
+        bare.contains(&line) || bare.contains(&with_new_names(&line, &renamed)) || is_overridden(&line, &bare)
     };
     let is_there = |line: &&str| match name(line) {
         Some(name) if line.strip_prefix("pub use ") == Some(name) => named.contains(name),
@@ -108,6 +108,26 @@ fn missing_lines<'a>(baseline_api: &'a str, current_api: &str) -> Vec<&'a str> {
         .filter(is_usable)
         .filter(|line| !is_there(line))
         .collect()
+}
+
+/// Returns whether a type now overrides a provided method of a trait. The provided method is listed with the trait's
+/// parameter `T`, and the overriding one with the argument of the `impl`.
+fn is_overridden(method: &str, current: &BTreeSet<String>) -> bool {
+    let Some((owner, _)) = method.strip_prefix("pub fn ").and_then(|rest| rest.split_once("::")) else {
+        return false;
+    };
+    let end = format!("> for {owner}");
+    let argument = |line: &String| {
+        Some(
+            line.strip_prefix("impl ")?
+                .strip_suffix(&end)?
+                .split_once('<')?
+                .1
+                .to_owned(),
+        )
+    };
+    let mut arguments = current.iter().filter_map(argument);
+    arguments.any(|argument| current.contains(&with_new_names(method, &BTreeMap::from([("T".to_owned(), argument)]))))
 }
 
 /// Maps the old name of each struct that is now a type alias to its new name.
@@ -215,6 +235,21 @@ mod tests {
         }
         let crates = read(&["doc/a.json", "doc/b.json"].map(|file| dir.path().join(file)));
         items(&link::link(&crates.unwrap(), 0)).unwrap()
+    }
+
+    #[test]
+    fn a_provided_method_may_be_overridden_but_not_changed() {
+        let with = |argument: &str, body: &str| {
+            let method = format!("pub trait Open<T> {{ fn open(&self, _: &{argument}) {{}} }}");
+            linked(
+                &format!("{method} pub struct Shop; impl Open<u8> for Shop {{ {body} }}"),
+                "",
+            )
+        };
+        let before = with("T", "");
+        assert_eq!(missing_lines(&before, &with("T", "fn open(&self, _: &u8) {}")), [""; 0]);
+        let missing = missing_lines(&before, &with("i8", "fn open(&self, _: &i8) {}"));
+        assert!(missing.iter().any(|line| line.contains("Shop::open")), "{missing:?}");
     }
 
     #[test]
