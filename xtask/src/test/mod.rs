@@ -227,14 +227,7 @@ impl Options {
             }
             Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Connectors => connectors::test(),
-            Step::Simulation => {
-                // `cargo xtask simulate` builds the same program with fewer features.
-                run::run(&mut simulate::cargo("check"))?;
-                run::run(&mut optimised_build())?;
-                let results =
-                    SIMULATIONS.map(|arguments| run::run(built_program("simulate").args(arguments.split(' '))));
-                results.into_iter().collect()
-            }
+            Step::Simulation => simulations(),
             Step::RustLints => {
                 let subcommand = if self.steps().contains(&Step::RustTests) {
                     "build"
@@ -315,6 +308,14 @@ fn doc_tests(mut cargo_test: Command) -> Command {
     // One at a time, because examples share the default state directory.
     cargo_test.args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]);
     cargo_test
+}
+
+fn simulations() -> Result {
+    // `cargo xtask simulate` builds the same program with fewer features.
+    run::run(&mut simulate::cargo("check"))?;
+    run::run(&mut optimised_build())?;
+    let results = SIMULATIONS.map(|arguments| run::run(built_program("simulate").args(arguments.split(' '))));
+    results.into_iter().collect()
 }
 
 fn pure_rust_build(subcommand: &str) -> Command {
