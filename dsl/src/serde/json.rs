@@ -6,6 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     Serde, SerdeContext, SerdeError, json_error,
     strict::{KEY_RULES, REJECT_NON_FINITE, Strict},
+    text::quoted,
 };
 
 /// A JSON serde, created by [`json`].
@@ -80,8 +81,4 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
         let parsed_as_json = self.deserialize(text.as_bytes());
         parsed_as_json.or_else(|error| self.deserialize(quoted(text).as_bytes()).map_err(|_| error))
     }
-}
-
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
