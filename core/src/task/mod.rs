@@ -2,67 +2,44 @@
 //!
 //! The module is sans-I/O and uses no clock or randomness. Records arrive as borrowed batches, time is an argument, and
 //! output goes through [`Output`], which wraps the thread's producer.
+//!
+//! A [`Task`] (`running`) owns four parts and coordinates them. No part knows `Task`, or a field of another part.
+//!
+//! | Part | Job |
+//! |---|---|
+//! | `time` | Moves event time without records, and restores the clocks of the operators |
+//! | `committed` | Chooses the offsets of a commit, and applies the commit to the stores |
+//! | `input` | Buffers the partitions, and selects the next record by timestamp or by stamp |
+//! | `output` | Partitions and sends sink and changelog records |
+//!
+//! A part uses only those below it. All may use the `operators` of the task, and the stored values in `format`.
 
-mod calls;
-mod clocks;
-mod collector;
-mod committing;
-mod continuity;
-mod counts;
-#[cfg(test)]
-mod decoders;
+mod committed;
 mod failure;
-mod fetching;
-mod heads;
-mod held_changes;
+mod format;
 mod input;
-mod interleave;
-mod lifecycle;
-mod lineage;
-mod logged;
-mod metadata;
-mod moving;
-mod offsets;
-pub mod order;
+mod operators;
 mod output;
-mod partitioner;
-mod pause;
-mod placement;
-mod processing;
-mod readiness;
-mod rejections;
-mod retention;
-mod selector;
-mod size_limits;
-mod sleep;
-mod succession;
-mod table_marker;
-mod task_impl;
+mod running;
 #[cfg(test)]
 mod test_batch;
 mod time;
-mod timers;
-#[doc(hidden)]
-pub mod waits;
 
-pub use calls::held_records;
-pub use collector::TaskCollector;
-pub use continuity::{Origin, Resume, SET_AN_OFFSET, SourceKind, SourceLog, TaskLogs};
-pub use counts::KnownCounts;
+pub use committed::{LoggedStore, Succession};
 pub use failure::{at_record, with_store};
-pub use input::InputProgress;
-pub use interleave::{BACKLOG_AFTER, SourceProgress, Timeouts};
-pub use lifecycle::Phase;
-pub use lineage::{Lineage, LogId, LogPosition};
-pub use logged::{LoggedStore, LoggedStores};
-pub use metadata::CommittedMetadata;
-pub use moving::{ChangelogWriter, MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks};
-pub use output::{Output, ProducerFactory};
-pub use partitioner::{Sticky, partition_of};
-pub use placement::Placement;
-pub use retention::tombstone_key as retention_tombstone_key;
-pub use size_limits::{LimitLookup, SizeLimits};
-pub use succession::Succession;
-pub use table_marker::TableMarker;
-pub use task_impl::{CommittedInput, Task, TaskParts, task_name, with_rejected_timestamp};
-pub use time::{Pending, next_due_time};
+pub use format::{
+    CommittedInput, CommittedMetadata, Lineage, LogId, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
+    has_checked_keys, held_records, is_partitioned_by_input, next_due_time, predates_key_checks,
+};
+pub use input::{
+    BACKLOG_AFTER, InputProgress, Origin, Placement, Resume, SET_AN_OFFSET, SourceKind, SourceLog, SourceProgress,
+    TaskLogs, Timeouts, order,
+};
+pub use operators::task_name;
+pub use output::{
+    ChangelogWriter, KnownCounts, LimitLookup, Output, ProducerFactory, SizeLimits, Sticky, TaskCollector,
+    partition_of, retention_tombstone_key,
+};
+#[doc(hidden)]
+pub use running::{Blocked, waits};
+pub use running::{Phase, Task, TaskParts, with_rejected_timestamp};

@@ -29,7 +29,7 @@ pub struct TaskContext {
     pub(super) record: CurrentRecord,
     pub(super) errors: ErrorRouting,
     pub(super) punctuations: Punctuations,
-    pub(crate) versions: super::versions::Versions,
+    pub(crate) versions: super::versioned_tables::Versions,
     stream_time: Cell<i64>,
     pub(super) wall_clock_ms: Cell<i64>,
     /// Set only in a replay: the real time at its start. In a replay, `wall_clock_ms` follows the input instead.

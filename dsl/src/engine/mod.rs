@@ -47,7 +47,7 @@ mod source;
 mod source_errors;
 pub(crate) mod time;
 mod topic;
-mod versions;
+mod versioned_tables;
 pub(crate) mod warnings;
 mod wrapper;
 
@@ -94,5 +94,5 @@ pub use self::{
     source::{Skipped, SourceFactory, SourcePort},
     source_errors::SourceErrors,
     time::{Clocks, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
-    versions::CompleteUntil,
+    versioned_tables::CompleteUntil,
 };

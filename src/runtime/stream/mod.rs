@@ -43,7 +43,7 @@ use crate::{
     metrics::{counters, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
     state::StateError,
-    task::{Output, Task, waits::ThreadSample},
+    task::{Blocked, Output, Task, waits::ThreadSample},
 };
 
 /// The time limit of a round during a commit. It is short, because the commit's next request waits for the round.
@@ -403,7 +403,7 @@ impl StreamThread {
         for task in self.tasks.running() {
             if let Some(due) = task
                 .next_punctuation()
-                .filter(|_| !self.cx.stop.is_paused() && !task.graph().context().has_stale_versions())
+                .filter(|_| !self.cx.stop.is_paused() && task.blocked() != Some(Blocked::StaleTable))
             {
                 let wait = u64::try_from(due.saturating_sub(now.wall_ms)).unwrap_or(0);
                 at = at.min(now.elapsed + Duration::from_millis(wait));

@@ -1,4 +1,4 @@
-//! The rule that modules of a crate use each other in one direction.
+//! The rule that modules of a crate use each other in one direction, and that the parts of a task share no fields.
 use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
@@ -6,10 +6,14 @@ use super::sources::has_word;
 
 /// Each entry is a source directory and its modules, from the highest layer to the lowest. A module may use only the
 /// modules that are listed after it.
-const LAYER_ORDERS: [(&str, &str); 6] = [
+const LAYER_ORDERS: [(&str, &str); 7] = [
     (
         "core/src/",
         "restore commit task membership assignor error clock mutants",
+    ),
+    (
+        "core/src/task/",
+        "running time committed input output operators format failure test_batch",
     ),
     (
         "dsl/src/",
@@ -38,15 +42,39 @@ const ALLOWED_RE_EXPORTS: [(&str, &str); 2] = [
     ("dsl/src/engine/mod.rs", "topology"),
     ("dsl/src/topology/mod.rs", "stream"),
 ];
+/// Directories whose fields are private to them. Only released public fields are exempt.
+const TASK_PARTS: [&str; 4] = [
+    "core/src/task/time/",
+    "core/src/task/committed/",
+    "core/src/task/input/",
+    "core/src/task/output/",
+];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mut findings: Vec<Finding> = files.iter().flat_map(shared_fields).collect();
     for (root, order) in LAYER_ORDERS {
-        let lib = files.iter().find(|file| file.path.strip_prefix(root) == Some("lib.rs"));
+        let is_root = |file: &&File| matches!(file.path.strip_prefix(root), Some("lib.rs" | "mod.rs"));
+        let lib = files.iter().find(is_root);
         let exports = lib.map(|lib| code_of(&lib.text)).unwrap_or_default();
         findings.extend(files.iter().flat_map(|file| check_file(file, root, order, &exports)));
     }
     findings
+}
+
+fn shared_fields(file: &File) -> Vec<Finding> {
+    let Some(name) = TASK_PARTS.iter().find_map(|part| file.path.strip_prefix(part)) else {
+        return Vec::new();
+    };
+    let is_outside =
+        |scope: &str| matches!(scope, "crate" | "in crate::task") || (scope == "super" && name == "mod.rs");
+    let code = code_of(&file.text);
+    let shared = code.lines().zip(1..).filter_map(|(line, number)| {
+        let (scope, rest) = line.trim_start().strip_prefix("pub(")?.split_once(") ")?;
+        let (field, path) = (word(rest), &file.path);
+        (is_outside(scope) && rest.strip_prefix(field)?.starts_with(':'))
+            .then(|| format!("{path}:{number}: the field `{field}` must be private to its part of the task"))
+    });
+    shared.collect()
 }
 
 fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Finding> {
@@ -82,7 +110,7 @@ fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Findin
     used.filter_map(violation).collect()
 }
 
-/// Returns the module from which the crate root re-exports a name.
+/// Returns the module from which the root module re-exports a name.
 fn exporter<'a>(exports: &'a str, name: &str) -> Option<&'a str> {
     let mut statements = exports
         .split("\npub use ")
@@ -132,7 +160,11 @@ mod tests {
     use super::*;
 
     fn findings(path: &str, text: &str) -> Vec<Finding> {
-        let files = [(path, text), ("state/src/lib.rs", "\npub use task::live::TaskState;")];
+        let files = [
+            (path, text),
+            ("state/src/lib.rs", "\npub use task::live::TaskState;"),
+            ("core/src/task/mod.rs", "\npub use running::{Phase, Task};"),
+        ];
         check(&files.map(|(path, text)| File {
             path: path.to_owned(),
             text: text.to_owned(),
@@ -180,6 +212,28 @@ mod tests {
             ("startup/inspect/mod.rs", "use super::apply;", 1),
         ] {
             assert_eq!(findings(&format!("src/runtime/{path}"), text).len(), count, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_task_know_neither_the_task_nor_each_others_fields() {
+        for (path, text, count) in [
+            (
+                "input/order/lane.rs",
+                "use crate::{error::Result, task::{Task, output::Stamper}};",
+                1,
+            ),
+            ("time/mod.rs", "use super::{Task, running::Blocked, input::Input};", 2),
+            ("output/collector.rs", "use crate::task::input::Input;", 1),
+            ("running/waits.rs", "use crate::task::{Task, input::Input};", 0),
+            ("input/partition.rs", "    pub(crate) position: i64,", 1),
+            ("input/order/merge.rs", "    pub(in crate::task) held: u64,", 1),
+            ("input/mod.rs", "    pub(super) all: Vec<Input>,", 1),
+            ("input/partition.rs", "    pub(super) position: i64,", 0),
+            ("input/partition.rs", "    pub(crate) fn add(n: usize) {}", 0),
+            ("format/marks.rs", "    pub(crate) epoch: i64,", 0),
+        ] {
+            assert_eq!(findings(&format!("core/src/task/{path}"), text).len(), count, "{text}");
         }
     }
 

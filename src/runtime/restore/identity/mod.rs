@@ -2,7 +2,7 @@
 //!
 //! The check runs when the task opens. Offsets and state both carry a *lineage*: the IDs and positions of their topics.
 //!
-//! In `millstream-core`, `task/lineage.rs` defines the lineage, and `task/continuity.rs` handles a log that changes
+//! In `millstream-core`, `task/format/lineage.rs` defines the lineage, and `task/input/continuity.rs` handles a log that changes
 //! under a running task. Stream threads commit start positions and idle offsets, so that a lost offset differs from a
 //! new partition.
 

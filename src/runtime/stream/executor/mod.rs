@@ -1,5 +1,5 @@
 //! Runs the tasks of a stream thread. A *round* is one pass over the tasks. In a round, each task has one *turn*, in
-//! which it fetches, processes and punctuates. A task that is asleep only fetches (`core/src/task/sleep.rs`).
+//! which it fetches, processes and punctuates. A task that is asleep only fetches (`core/src/task/running/blocked.rs`).
 
 mod cache_budget;
 mod fetch;
@@ -8,7 +8,7 @@ mod ordering;
 mod reply_store_delay;
 mod round;
 mod time;
-mod versions;
+mod versioned_tables;
 
 use std::{
     ops::Bound::{self, Excluded, Included, Unbounded},
@@ -32,7 +32,7 @@ use crate::{
     dsl::engine::{DroppedRecords, TaskGraph},
     error::Result,
     metrics::{counters::add, thread::MetricsRecorder},
-    task::{Output, Task},
+    task::{Blocked, Output, Task},
 };
 
 const BATCHES_PER_TURN: usize = 8;
@@ -49,7 +49,7 @@ pub(super) struct TaskExecutor {
     caches: CacheBudget,
     interleaving: Interleaving,
     markers_sent_at: Duration,
-    versions: versions::VersionWait,
+    table_wait: versioned_tables::TableWait,
     reply_delay: reply_store_delay::ReplyStoreDelay,
 }
 
@@ -64,7 +64,7 @@ impl TaskExecutor {
             caches: CacheBudget::new(&cx.config, cx.clock.clone()),
             interleaving,
             markers_sent_at: Duration::ZERO,
-            versions: versions::VersionWait::default(),
+            table_wait: versioned_tables::TableWait::default(),
             reply_delay: reply_store_delay::ReplyStoreDelay::new(&cx),
             cx,
         }
@@ -138,9 +138,8 @@ impl TaskExecutor {
                 };
                 if let Some(at) = task.pause.next_check(now.elapsed) {
                     work.wake_by(at);
-                    continue;
                 }
-                if readiness < Readiness::Draining || task.is_frozen() || task.graph().context().has_stale_versions() {
+                if readiness < Readiness::Draining || task.blocked().is_some_and(Blocked::skips_turn) {
                     continue;
                 }
                 let is_interleaved = readiness == Readiness::Ready && self.interleaving.includes(id);
@@ -172,7 +171,7 @@ impl TaskExecutor {
         work.records = processed;
         self.end_round(recorder, (processed, &dropped), tasks, (!is_over).then_some(at));
         serve(consumer)?;
-        self.watch_versions(manager, now, &mut work);
+        self.watch_versioned_tables(manager, now, &mut work);
         Ok((work, at))
     }
 

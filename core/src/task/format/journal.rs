@@ -1,0 +1,163 @@
+//! The names and record formats of a version's topics. Keys and headers are the original ones, and each value ends with a trailer.
+use crate::{
+    cluster::TopicPartition,
+    dsl::engine::RawRecord,
+    error::{Error, ErrorKind, Result},
+    task::format::metadata::take,
+};
+
+const JOURNAL_MAGIC: [u8; 3] = [0xf7, b'J', 1];
+const RESULT_MAGIC: [u8; 3] = [0xf7, b'R', 1];
+const NULL_KEY: u8 = 0x80;
+const NULL_VALUE: u8 = 0x40;
+const HAS_CLOCK: u8 = 0x20;
+
+/// Returns the topic in which a version keeps the admitted records of a source topic, each in the partition of its source.
+pub fn journal_topic(application_id: &str, source: &str) -> String {
+    format!("{application_id}-millstream-journal-{source}")
+}
+
+/// Returns the topic with the records of the service that this application began. That of a later version only names the service.
+pub fn versions_topic(application_id: &str) -> String {
+    format!("{application_id}-millstream-versions")
+}
+
+/// Returns the topic that gets the output of a follower.
+pub fn results_topic(application_id: &str) -> String {
+    format!("{application_id}-millstream-results")
+}
+
+/// Returns the compacted topic with the rows that an output topic would have if this follower were live.
+pub fn rows_topic(application_id: &str, output: &str) -> String {
+    format!("{application_id}-millstream-rows-{output}")
+}
+
+/// The numbers are stored. The last three kinds are *markers*: their offset is a position in the source partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryKind {
+    Record = 0,
+    /// A record of a warm start. Its offset is one of a history topic.
+    History = 1,
+    /// A request that the history has counted. It is kept only so that its retries are recognized.
+    InHistory = 2,
+    Position = 3,
+    /// The records up to the position were processed without a journal.
+    Gap = 4,
+    /// The version has stopped here for a promotion. The timestamp identifies that step.
+    Seal = 5,
+}
+
+/// A record of a journal. The trailer is `[clock(8)] offset(8) timestamp(8) kind and flags(1) magic(3)`, big-endian.
+#[derive(Clone, Copy)]
+pub struct Entry<'a> {
+    pub kind: EntryKind,
+    /// For a record that arrived out of order, the time of the stamp with which it was processed.
+    pub clock: Option<i64>,
+    /// The source record, with its own offset and Kafka timestamp.
+    pub record: RawRecord<'a>,
+}
+
+impl<'a> Entry<'a> {
+    /// Writes the value, and returns the key. A compacted topic needs one, and must keep a marker of each kind.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> &'a [u8] {
+        let RawRecord {
+            key,
+            value,
+            offset,
+            timestamp,
+            ..
+        } = self.record;
+        out.clear();
+        out.extend_from_slice(value.unwrap_or_default());
+        if let Some(clock) = self.clock {
+            out.extend_from_slice(&clock.to_be_bytes());
+        }
+        out.extend_from_slice(&offset.to_be_bytes());
+        out.extend_from_slice(&timestamp.to_be_bytes());
+        let flags = key.map_or(NULL_KEY, |_| 0) | value.map_or(NULL_VALUE, |_| 0) | self.clock.map_or(0, |_| HAS_CLOCK);
+        out.push(self.kind as u8 | flags);
+        out.extend_from_slice(&JOURNAL_MAGIC);
+        key.unwrap_or(&b"\xf7millstream\0\0\0\0\0"[..11 + self.kind as usize])
+    }
+
+    #[inline]
+    pub fn read(stored: RawRecord<'a>) -> Option<Self> {
+        use EntryKind::{Gap, History, InHistory, Position, Record, Seal};
+        let (value, trailer) = stored.value?.strip_suffix(&JOURNAL_MAGIC)?.split_last_chunk::<17>()?;
+        let (rest, flags) = (&mut &trailer[..], trailer[16]);
+        let (value, clock) = match flags & HAS_CLOCK {
+            0 => (value, None),
+            _ => value
+                .split_last_chunk()
+                .map(|(value, clock)| (value, Some(i64::from_be_bytes(*clock))))?,
+        };
+        Some(Self {
+            clock,
+            kind: *[Record, History, InHistory, Position, Gap, Seal]
+                .get(usize::from(flags & !(NULL_KEY | NULL_VALUE | HAS_CLOCK)))?,
+            record: RawRecord {
+                key: stored.key.filter(|_| flags & NULL_KEY == 0),
+                value: (flags & NULL_VALUE == 0).then_some(value),
+                offset: i64::from_be_bytes(take(rest)?),
+                timestamp: i64::from_be_bytes(take(rest)?),
+                ..stored
+            },
+        })
+    }
+
+    /// Like [`read`](Self::read), for a record that must be an entry.
+    #[inline]
+    pub fn require(journal: &TopicPartition, stored: RawRecord<'a>) -> Result<Self> {
+        Self::read(stored).ok_or_else(|| {
+            Error::new(
+                ErrorKind::TopologyChanged,
+                "a journal record is corrupt, or from a newer release",
+            )
+            .at(journal.topic.clone(), journal.partition)
+            .offset(stored.offset)
+            .advised("upgrade Millstream, and let no other producer write to a journal")
+        })
+    }
+
+    pub fn is_marker(&self) -> bool {
+        matches!(self.kind, EntryKind::Position | EntryKind::Gap | EntryKind::Seal)
+    }
+}
+
+/// The value of a record that a follower has kept out of an output topic. The trailer is
+/// `topic partition(4) timestamp(8) clock(8) topic length(1) is null(1) magic(3)`, big-endian.
+#[derive(Clone, Copy, Debug)]
+pub struct Withheld<'a> {
+    pub topic: &'a str,
+    pub partition: i32,
+    pub timestamp: i64,
+    /// The time of the stamp of its cause.
+    pub clock: i64,
+    pub value: Option<&'a [u8]>,
+}
+
+impl<'a> Withheld<'a> {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.clear();
+        out.extend_from_slice(self.value.unwrap_or_default());
+        out.extend_from_slice(self.topic.as_bytes());
+        out.extend_from_slice(&self.partition.to_be_bytes());
+        out.extend_from_slice(&self.timestamp.to_be_bytes());
+        out.extend_from_slice(&self.clock.to_be_bytes());
+        out.extend_from_slice(&[self.topic.len() as u8, u8::from(self.value.is_none())]);
+        out.extend_from_slice(&RESULT_MAGIC);
+    }
+
+    pub fn read(bytes: &'a [u8]) -> Option<Self> {
+        let (front, trailer) = bytes.strip_suffix(&RESULT_MAGIC)?.split_last_chunk::<22>()?;
+        let (value, topic) = front.split_at(front.len().checked_sub(trailer[20].into())?);
+        let rest = &mut &trailer[..];
+        Some(Self {
+            topic: str::from_utf8(topic).ok()?,
+            partition: i32::from_be_bytes(take(rest)?),
+            timestamp: i64::from_be_bytes(take(rest)?),
+            clock: i64::from_be_bytes(take(rest)?),
+            value: (trailer[21] == 0).then_some(value),
+        })
+    }
+}

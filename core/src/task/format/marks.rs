@@ -1,0 +1,68 @@
+//! The numbers that a version commits with each offset. Zero is not stored.
+use super::metadata::OffsetMetadata;
+
+/// How far a source partition has been read through the journal of another version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cursor {
+    /// The next offset of the journal, or `i64::MAX` after its last one.
+    pub(crate) next: i64,
+    /// The source records below this offset are not in the journal. -1 until the journal has given a source offset.
+    pub(crate) gap_end: i64,
+    /// When the last entry was first written to any journal. Copies keep that time, so that they expire together.
+    pub(crate) written_ms: i64,
+    /// The last step for which the input has stopped.
+    pub(crate) sealed: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VersionMarks {
+    /// The last step that the task has completed.
+    pub step: i64,
+    /// The earliest clock of a record whose results no version has written: one that an async operator holds, or that a dead
+    /// version has left in the source and this follower has processed.
+    pub unwritten_ms: i64,
+    /// The task has done all work with an earlier clock, apart from what async operators hold.
+    pub promised_ms: i64,
+    /// An upper bound for the clock that this input has ever caused.
+    pub clock_ms: i64,
+    /// The time up to which the input has promised to be complete.
+    pub(crate) complete_ms: i64,
+    /// The source offset up to which the journal is whole, or -1 before the end of a history. It falls behind if a task without a journal commits.
+    pub journaled: i64,
+    /// The generation at which the version began to follow, or zero if this input has no `cursor`.
+    pub(crate) epoch: i64,
+    pub(crate) cursor: Cursor,
+}
+
+impl VersionMarks {
+    pub fn of_offset(metadata: &str) -> Self {
+        OffsetMetadata::decode(metadata).version
+    }
+
+    /// Whether the committed offset says how much of the source has been processed.
+    pub fn has_position(&self) -> bool {
+        self.step > 0 && self.cursor.gap_end >= 0
+    }
+
+    /// Whether the input is read through a journal, which may have records that the source has deleted.
+    pub fn follows(&self) -> bool {
+        self.epoch > 0
+    }
+
+    /// Returns the fields with their stored names.
+    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 11] {
+        [
+            ("#v-step", &mut self.step),
+            ("#v-low", &mut self.unwritten_ms),
+            ("#v-past", &mut self.promised_ms),
+            ("#v-high", &mut self.clock_ms),
+            ("#v-done", &mut self.complete_ms),
+            ("#v-kept", &mut self.journaled),
+            ("#v-epoch", &mut self.epoch),
+            ("#v-next", &mut self.cursor.next),
+            ("#v-gap", &mut self.cursor.gap_end),
+            ("#v-time", &mut self.cursor.written_ms),
+            ("#v-seal", &mut self.cursor.sealed),
+        ]
+    }
+}

@@ -1,0 +1,161 @@
+//! Input handling that is specific to ordered topologies. An input of a source topic gives each record a *stamp*, its
+//! position in time order (`source.rs`). An input of a repartition topic has a *merge*, which holds the records of all
+//! upstream tasks and releases them in stamp order (`merge.rs`).
+
+use std::io;
+
+use super::{
+    merge::Merge,
+    source::{Scan, Source},
+};
+use crate::{
+    cluster::RecordBatch,
+    dsl::engine::TaskGraph,
+    task::{
+        format::metadata::OffsetMetadata,
+        input::{Input, Origin},
+    },
+};
+
+#[derive(Default)]
+pub(in crate::task::input) enum InputOrder {
+    #[default]
+    Unordered,
+    Source(Box<Source>),
+    /// The records are in the merge, not in the input's buffer.
+    Merge(Box<Merge>),
+}
+
+impl InputOrder {
+    /// Returns the highest time seen, or -1.
+    pub(super) fn max_fetched_ms(&self) -> i64 {
+        match self {
+            Self::Unordered => -1,
+            Self::Source(source) => source.max_fetched_ms,
+            Self::Merge(merge) => merge.max_fetched_ms,
+        }
+    }
+
+    pub(super) fn idle_time(&mut self) -> i64 {
+        match self {
+            Self::Unordered => -1,
+            Self::Source(source) => source.complete.reached,
+            Self::Merge(merge) => merge.idle_time(),
+        }
+    }
+
+    /// Returns the time of the next record that a merge holds.
+    pub(in crate::task::input) fn next_time(&self) -> Option<i64> {
+        let Self::Merge(merge) = self else { return None };
+        merge.peek().map(|(stamp, _)| stamp.time())
+    }
+
+    /// Adds the ordering state to the metadata of the input's offset.
+    pub(in crate::task::input) fn add_to_metadata(&self, metadata: &mut OffsetMetadata) {
+        match self {
+            Self::Unordered => return,
+            Self::Source(source) => metadata.last_stamp_ms = Some(source.time),
+            Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
+        }
+        metadata.max_fetched_ms = Some(self.max_fetched_ms());
+    }
+
+    /// Prepares to read the partition again from `position`.
+    pub(in crate::task::input) fn rewind(&mut self, position: Option<i64>) {
+        match self {
+            Self::Unordered => {}
+            Self::Source(source) => source.scan = Scan::Off,
+            Self::Merge(merge) => merge.rewind(position),
+        }
+    }
+
+    /// Returns whether a merge had read beyond the new end of its log.
+    pub(in crate::task::input) fn truncate(&mut self, end: i64) -> bool {
+        match self {
+            Self::Merge(merge) => merge.truncate(end),
+            _ => false,
+        }
+    }
+}
+
+impl Input {
+    pub(in crate::task::input) fn has_room(&self, limit: usize) -> bool {
+        match &self.order {
+            // A blocked merge keeps fetching beyond the limit. It waits for an upstream task to report progress, and
+            // that report is a later record of the same partition.
+            InputOrder::Merge(merge) => {
+                merge.held() < limit as u64 || merge.peek().is_none_or(|head| head > merge.bound())
+            }
+            // Aborted records would move the position beyond the one from which the next version continues.
+            InputOrder::Source(source) if source.is_sealed() => false,
+            InputOrder::Source(source) if source.scan != Scan::Off => true,
+            _ => self.buffered() < limit,
+        }
+    }
+
+    pub(in crate::task::input) fn receive(
+        &mut self,
+        records: Box<dyn RecordBatch>,
+        graph: &TaskGraph,
+    ) -> io::Result<()> {
+        match &mut self.order {
+            InputOrder::Merge(merge) => {
+                merge.add(&*records)?;
+                self.on_merge_read(None);
+                return Ok(());
+            }
+            InputOrder::Source(source) if !records.is_empty() => {
+                // Other instances read the highest fetched timestamp from the offset metadata. The input therefore
+                // needs a position to commit even before it has processed a record.
+                self.position.get_or_insert(records.get(0).offset);
+                let last = records.get(records.len() - 1);
+                // An extractor error is reported later, when the record is processed.
+                let time = source.observe_timestamp_ahead(
+                    graph
+                        .extract_timestamp(self.source, &last, self.partition_time)
+                        .unwrap_or(-1),
+                );
+                if source.scan != Scan::Off {
+                    (source.scan, source.scanned_to, self.end) = (Scan::Ahead, time, None);
+                    return Ok(());
+                }
+                source.buffered_to = source.buffered_to.max(time);
+            }
+            _ => {}
+        }
+        self.add(records);
+        Ok(())
+    }
+
+    pub(in crate::task::input) fn receive_end(&mut self, position: i64) {
+        match &mut self.order {
+            InputOrder::Merge(merge) => {
+                merge.reached_end(position);
+                self.on_merge_read(Some(position));
+            }
+            InputOrder::Source(source) if source.scan == Scan::Ahead => {}
+            _ => self.reached_end(position),
+        }
+    }
+
+    fn on_merge_read(&mut self, end: Option<i64>) {
+        (self.absence, self.log.origin, self.end) = (None, Origin::Processing, end);
+        // The checkpoint has changed, even if the offset has not.
+        self.recommit = true;
+        self.sync_position_with_merge();
+    }
+
+    pub(super) fn sync_position_with_merge(&mut self) {
+        if let InputOrder::Merge(merge) = &self.order {
+            self.position = self.position.max(merge.position());
+        }
+    }
+
+    /// Returns the number of fetched records that have not been processed.
+    pub(crate) fn unprocessed_count(&self) -> u64 {
+        match &self.order {
+            InputOrder::Merge(merge) => merge.held(),
+            _ => self.buffered() as u64,
+        }
+    }
+}

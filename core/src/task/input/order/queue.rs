@@ -1,0 +1,175 @@
+//! A queue of records that wait until `merge.rs` releases them in time order. Each record is stored with its *stamp*,
+//! its position in that order. Records are packed into chunks. All but the first and the last chunk may be on disk.
+
+use std::{collections::VecDeque, io, rc::Rc};
+
+use super::Stamp;
+use crate::{
+    dsl::engine::{HeaderSource, RawHeaders, RawRecord},
+    state::Headers,
+    task::format::metadata::take,
+};
+
+pub const CHUNK_BYTES: usize = 16 * 1024;
+/// The fixed size of an encoded record: its stamp, offset, timestamp and three lengths.
+const FIXED_BYTES: usize = 44;
+const NULL: u32 = u32::MAX;
+
+/// Keeps the full chunks of a thread's queues within a memory budget.
+pub trait ChunkStore {
+    fn put(self: Rc<Self>, chunk: Vec<u8>) -> io::Result<Box<dyn StoredChunk>>;
+}
+
+/// A full chunk in a [`ChunkStore`]. Dropping it frees its space.
+pub trait StoredChunk {
+    fn load(self: Box<Self>) -> io::Result<Vec<u8>>;
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    /// The first chunk. The head record starts at `head_offset`, unless the queue is empty.
+    front: Vec<u8>,
+    head_offset: usize,
+    middle: VecDeque<Box<dyn StoredChunk>>,
+    back: Vec<u8>,
+}
+
+/// A record in a queue.
+pub(super) struct QueuedRecord<'a> {
+    record: RawRecord<'a>,
+    headers: &'a [u8],
+    /// The encoded size.
+    pub(super) bytes: usize,
+}
+
+impl QueuedRecord<'_> {
+    #[inline]
+    pub(super) fn record(&self) -> RawRecord<'_> {
+        RawRecord {
+            headers: if self.headers.is_empty() {
+                RawHeaders::None
+            } else {
+                RawHeaders::Lazy(self)
+            },
+            ..self.record
+        }
+    }
+
+    fn headers(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let mut rest = self.headers;
+        std::iter::from_fn(move || Some((read_part(&mut rest)??, read_part(&mut rest)?)))
+    }
+}
+
+impl HeaderSource for QueuedRecord<'_> {
+    fn len(&self) -> usize {
+        self.headers().count()
+    }
+
+    fn read_into(&self, headers: &Headers) {
+        self.headers()
+            .for_each(|(name, value)| headers.add(&String::from_utf8_lossy(name), value));
+    }
+}
+
+impl Queue {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.front.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, stamp: Stamp, record: &RawRecord<'_>, store: &Rc<dyn ChunkStore>) -> io::Result<()> {
+        let headers = pack(record.headers);
+        let parts = [record.key, record.value, Some(&headers[..])];
+        let bytes = FIXED_BYTES + parts.iter().flatten().map(|part| part.len()).sum::<usize>();
+        if !self.back.is_empty() && self.back.len() + bytes > CHUNK_BYTES {
+            let full = std::mem::replace(&mut self.back, Vec::with_capacity(CHUNK_BYTES));
+            self.middle.push_back(store.clone().put(full)?);
+        }
+        let out = if self.front.is_empty() {
+            &mut self.front
+        } else {
+            &mut self.back
+        };
+        out.reserve(bytes);
+        out.extend_from_slice(&stamp.to_bits().to_ne_bytes());
+        out.extend_from_slice(&record.offset.to_ne_bytes());
+        out.extend_from_slice(&record.timestamp.to_ne_bytes());
+        for part in parts {
+            write_part(part, out);
+        }
+        Ok(())
+    }
+
+    /// Returns the stamp and the offset of the head.
+    #[inline]
+    pub(super) fn peek(&self) -> Option<(Stamp, i64)> {
+        let rest = &mut self.front.get(self.head_offset..)?;
+        Some((
+            Stamp::from_bits(u128::from_ne_bytes(take(rest)?)),
+            i64::from_ne_bytes(take(rest)?),
+        ))
+    }
+
+    #[inline]
+    pub(super) fn head(&self) -> Option<QueuedRecord<'_>> {
+        let rest = &mut self.front.get(self.head_offset + size_of::<Stamp>()..)?;
+        Some(QueuedRecord {
+            record: RawRecord {
+                offset: i64::from_ne_bytes(take(rest)?),
+                timestamp: i64::from_ne_bytes(take(rest)?),
+                key: read_part(rest)?,
+                value: read_part(rest)?,
+                topic: None,
+                headers: RawHeaders::None,
+            },
+            headers: read_part(rest)??,
+            bytes: self.front.len() - self.head_offset - rest.len(),
+        })
+    }
+
+    /// Removes the head record, whose encoded size is `bytes`.
+    #[inline]
+    pub(super) fn pop(&mut self, bytes: usize) -> io::Result<()> {
+        self.head_offset += bytes;
+        if self.head_offset >= self.front.len() {
+            self.head_offset = 0;
+            self.front.clear();
+            self.front.shrink_to(2 * CHUNK_BYTES);
+            match self.middle.pop_front() {
+                Some(chunk) => self.front = chunk.load()?,
+                None => std::mem::swap(&mut self.front, &mut self.back),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[inline]
+fn pack(raw: RawHeaders<'_>) -> Vec<u8> {
+    let mut packed = Vec::new();
+    if let RawHeaders::Lazy(source) = raw {
+        let headers = Headers::new();
+        source.read_into(&headers);
+        headers.for_each(|name, value| {
+            write_part(Some(name.as_bytes()), &mut packed);
+            write_part(value, &mut packed);
+        });
+    }
+    packed
+}
+
+#[inline]
+fn write_part(part: Option<&[u8]>, out: &mut Vec<u8>) {
+    out.extend_from_slice(&part.map_or(NULL, |part| part.len() as u32).to_ne_bytes());
+    out.extend_from_slice(part.unwrap_or_default());
+}
+
+#[inline]
+fn read_part<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    match u32::from_ne_bytes(take(rest)?) {
+        NULL => Some(None),
+        length => rest.split_off(..length as usize).map(Some),
+    }
+}

@@ -1,0 +1,225 @@
+//! Appends the admitted records of a source partition to the version's journal, in the transaction that processes them.
+use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
+
+use super::{Entry, EntryKind, VersionMarks, following::Buffered};
+use crate::{
+    cluster::{ErrorClass, TopicPartition},
+    dsl::engine::{
+        RawHeaders, RawRecord, TaskGraph,
+        following::{Admission, RawCorrector},
+    },
+    error::{Error, ErrorKind, Result},
+    failpoint::fail_point,
+    state::Headers,
+    task::{
+        failure::{at_record, process_error},
+        format::marks::Cursor,
+        input::{Input, order::InputOrder, partition::Feed},
+        output::{TargetTopic, TaskCollector},
+    },
+};
+
+/// An idle partition gets a marker this often, so that its first entry tells how much retention has deleted.
+const MARKER_INTERVAL_MS: i64 = 3_600_000;
+
+/// The state of a source partition in a version.
+pub(in crate::task::input) struct Journal {
+    writer: Writer,
+    pub(super) opened: VersionMarks,
+    /// The end of a gap that has no marker yet.
+    pub(super) gap: Option<i64>,
+    /// The source position after the last entry, and when that was written.
+    pub(super) last_entry: Option<(i64, i64)>,
+    /// The stamp of the first record that was read from the source after the journal of a dead version.
+    pub(super) left_over_ms: Option<i64>,
+    pub(super) role_since: i64,
+    pub(super) epoch: i64,
+    pub(super) cursor: Cursor,
+    /// The journal partition of the followed version.
+    pub(super) followed: Option<TopicPartition>,
+    /// The journal partition that is assigned to the consumer instead of the source partition.
+    pub(super) tapped: Option<TopicPartition>,
+    /// When to assign the input again.
+    pub(super) reassign_at: Option<Duration>,
+    pub(super) corrector: Option<RawCorrector>,
+    /// One item for each buffered record, unless the input reads its source unchanged.
+    pub(in crate::task::input) buffered: VecDeque<Buffered>,
+}
+
+struct Writer {
+    collector: Rc<TaskCollector>,
+    topic: TargetTopic,
+    value: Vec<u8>,
+    headers: Headers,
+}
+
+impl Writer {
+    fn append(&mut self, partition: i32, entry: &Entry<'_>, written_ms: i64) -> Result<()> {
+        let key = entry.write(&mut self.value);
+        entry.record.headers.read_into(&self.headers);
+        let sent = self.collector.send_to(
+            &self.topic,
+            |_| partition,
+            (Some(key), Some(&self.value)),
+            written_ms,
+            &self.headers,
+        );
+        sent.map_err(|error| match error.class {
+            ErrorClass::Refused => Error::new(ErrorKind::Production, format!("the journal cannot be written: {error}"))
+                .at(self.topic.name().clone(), partition)
+                .advised("give the journal as many partitions as its source, and let it and the producer accept the largest source record"),
+            _ => error.into(),
+        })
+    }
+}
+
+impl Journal {
+    pub(super) fn open(input: &Input, topic: String, collector: Rc<TaskCollector>) -> Self {
+        let opened = input.metadata().version;
+        let has_processed = input.feed != Feed::History && input.partition_time >= input.feed.cut_over().unwrap_or(0);
+        Self {
+            writer: Writer {
+                collector,
+                topic: TargetTopic::new(topic.into(), 0),
+                value: Vec::new(),
+                headers: Headers::new(),
+            },
+            opened,
+            gap: input
+                .position
+                .filter(|position| has_processed && *position > opened.journaled),
+            last_entry: None,
+            left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
+            role_since: 0,
+            epoch: opened.epoch,
+            cursor: opened.cursor,
+            followed: None,
+            tapped: None,
+            reassign_at: None,
+            corrector: None,
+            buffered: VecDeque::new(),
+        }
+    }
+
+    /// Whether the input's position is an offset of its source.
+    pub(in crate::task::input) fn has_position(&self) -> bool {
+        self.cursor.gap_end >= 0
+    }
+
+    fn written_ms(&self) -> i64 {
+        match self.follows() && self.cursor.written_ms > 0 {
+            true => self.cursor.written_ms,
+            false => self.writer.collector.wall_ms(),
+        }
+    }
+
+    pub(super) fn mark(&mut self, partition: i32, kind: EntryKind, offset: i64, timestamp: i64) -> Result<()> {
+        let record = RawRecord {
+            topic: None,
+            key: None,
+            value: None,
+            timestamp,
+            offset,
+            headers: RawHeaders::None,
+        };
+        let written_ms = self.written_ms();
+        self.last_entry = Some((offset, written_ms));
+        self.writer.append(
+            partition,
+            &Entry {
+                kind,
+                clock: None,
+                record,
+            },
+            written_ms,
+        )
+    }
+
+    fn mark_gap(&mut self, partition: i32) -> Result<()> {
+        self.gap
+            .take()
+            .map_or(Ok(()), |end| self.mark(partition, EntryKind::Gap, end, 0))
+    }
+}
+
+impl Input {
+    /// Tells followers about offsets without an entry, such as transaction markers. Returns whether it wrote anything.
+    pub(super) fn mark_position(&mut self) -> Result<bool> {
+        let (Some(journal), Some(position)) = (&mut self.journal, self.position) else {
+            return Ok(false);
+        };
+        let is_current =
+            |(offset, ms): (i64, i64)| offset == position && journal.written_ms() < ms + MARKER_INTERVAL_MS;
+        if !self.feed.is_live() || !journal.has_position() || journal.last_entry.is_some_and(is_current) {
+            return Ok(false);
+        }
+        journal.mark_gap(self.partition.partition)?;
+        journal
+            .mark(self.partition.partition, EntryKind::Position, position, 0)
+            .map(|()| true)
+    }
+}
+
+/// Processes the head record of an input, and appends it to the journal. Returns false if it has to wait.
+#[inline(never)]
+pub(in crate::task::input::order) fn process(input: &mut Input, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
+    let Some(mut journal) = input.journal.take() else {
+        return Ok(false);
+    };
+    let processed = admit_head(input, &mut journal, graph, task);
+    input.journal = Some(journal);
+    if !processed? {
+        return Ok(false);
+    }
+    input.prepare_head();
+    fail_point("process.record");
+    graph
+        .punctuate_stream_time()
+        .map(|_| true)
+        .map_err(|e| process_error(*e).task(task.clone()))
+}
+
+fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
+    input.prefetch(graph);
+    let (Some(record), Some(timestamp)) = (input.head(), input.head_timestamp) else {
+        return Ok(false);
+    };
+    let (offset, partition) = (record.offset, input.partition.partition);
+    let original = journal.buffered.front().and_then(|buffered| buffered.entry);
+    let earlier = original.map(|(kind, _)| match kind {
+        EntryKind::InHistory => Admission::InHistory,
+        _ => Admission::Processed,
+    });
+    let admission = match graph.admit(input.source, record, timestamp, earlier) {
+        Err(e) if e.is_deferral() => return Ok(false),
+        admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
+    };
+    let (kind, written_ms) = original.unwrap_or((EntryKind::Record, journal.written_ms()));
+    let kind = match admission {
+        Admission::Processed if input.feed == Feed::History => Some(EntryKind::History),
+        Admission::Processed => Some(kind),
+        Admission::InHistory if kind != EntryKind::History => Some(EntryKind::InHistory),
+        Admission::InHistory | Admission::Rejected => None,
+    };
+    if let Some(kind) = kind {
+        journal.mark_gap(partition)?;
+        let clock = match &input.order {
+            InputOrder::Source(source) if source.floor > source.time => Some(source.floor),
+            _ => None,
+        };
+        journal
+            .writer
+            .append(partition, &Entry { kind, clock, record }, written_ms)?;
+        journal.last_entry = (kind != EntryKind::History).then_some((offset + 1, written_ms));
+    }
+    if journal.cursor.next == i64::MAX {
+        journal
+            .left_over_ms
+            .get_or_insert(graph.context().collector().stamp(false).0.time());
+    }
+    input.advance(offset, timestamp);
+    if let Some(Buffered { after, .. }) = journal.buffered.pop_front() {
+        journal.move_to(after, &mut input.position);
+    }
+    Ok(true)
+}

@@ -1,0 +1,267 @@
+//! Runs a task of a *version* of a service. The live version appends its input to a *journal*. A *follower* reads its source
+//! partitions through that journal, with their own offsets, and withholds its output.
+//!
+//! A promotion has *steps*, which each task acknowledges in its offset metadata. To drain, a source partition stops at a common
+//! time: it is *sealed*. Its promise then names the step, so a task whose lanes all have that promise has nothing left to do.
+mod following;
+mod journal;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+pub(in crate::task::input) use journal::Journal;
+pub(super) use journal::process;
+
+use super::{InputOrder, Stamp, TaskOrder};
+pub use crate::task::format::{
+    journal::{Entry, EntryKind, Withheld, journal_topic, results_topic, rows_topic, versions_topic},
+    marks::VersionMarks,
+};
+use crate::{
+    cluster::TopicPartition,
+    dsl::engine::TaskGraph,
+    error::Result,
+    task::{
+        input::{Input, TaskLogs},
+        operators::Operators,
+        output::Withholding,
+    },
+};
+
+/// Offsets by source topic and partition.
+pub type SourceOffsets = BTreeMap<String, Vec<i64>>;
+
+fn offset_of(offsets: &SourceOffsets, source: &TopicPartition) -> Option<i64> {
+    offsets.get(&*source.topic)?.get(source.partition as usize).copied()
+}
+
+/// What the tasks of a version must do. Each number that identifies a role or a step is a generation of the service's record.
+#[derive(Debug, Default)]
+pub struct Instruction {
+    pub application_id: String,
+    pub generation: i64,
+    /// When the version took its role.
+    pub role_since: i64,
+    /// The version that it follows, and where it starts in each journal. It reads other sources directly.
+    pub follows: Option<(String, SourceOffsets)>,
+    /// The output topics whose rows a follower keeps.
+    pub tables: Vec<String>,
+    pub step: Step,
+}
+
+#[derive(Debug, Default)]
+pub enum Step {
+    #[default]
+    Run,
+    /// Take no source record, and keep the clock.
+    Pause(i64),
+    /// Process all input up to the clock, then freeze.
+    Drain {
+        id: i64,
+        clock: i64,
+        /// If the followed version is dead, the ends of its journals and its source offsets.
+        remains: Option<(SourceOffsets, SourceOffsets)>,
+    },
+    /// Stay frozen.
+    Hold,
+}
+
+/// Returns the promise of a sealed input. It precedes all due work and records after `clock`, and no earlier step has made it.
+fn seal_promise(id: i64, clock: i64) -> Stamp {
+    Stamp::from_parts(clock + 1, id.unsigned_abs())
+}
+
+pub(super) struct TaskVersion {
+    instruction: Arc<Instruction>,
+    /// The last step that the task has completed.
+    step: i64,
+    /// See [`VersionMarks::promised_ms`]. The lanes of a reopened task start with lower promises.
+    promised_ms: i64,
+    awaits_reopening: bool,
+}
+
+impl TaskOrder {
+    /// Applies an instruction, and returns whether it is new.
+    pub(crate) fn instruct(&mut self, inputs: &mut [Input], ops: &Operators, instruction: &Arc<Instruction>) -> bool {
+        let opened = || inputs.iter().map(|input| input.metadata().version);
+        let version = self.version.get_or_insert_with(|| TaskVersion {
+            instruction: Arc::default(),
+            step: opened().map(|marks| marks.step).max().unwrap_or(0),
+            promised_ms: opened().map(|marks| marks.promised_ms).max().unwrap_or(0),
+            awaits_reopening: false,
+        });
+        if version.instruction.generation >= instruction.generation {
+            return false;
+        }
+        version.instruction = instruction.clone();
+        let is_follower = instruction.follows.is_some();
+        ops.graph.skip_side_effects(is_follower);
+        let withholding = || Withholding::new(&instruction.application_id, &instruction.tables);
+        self.collector.withhold(is_follower.then(withholding));
+        for input in &mut *inputs {
+            let promised = input.metadata().version.complete_ms;
+            let InputOrder::Source(source) = &mut input.order else {
+                continue;
+            };
+            source.until = match instruction.step {
+                Step::Run => i64::MAX,
+                Step::Pause(_) | Step::Hold => -1,
+                Step::Drain { clock, .. } => clock,
+            };
+            let topic = ops.graph.sources()[input.source.0 as usize].name();
+            if input.journal.is_none() {
+                // Other tasks have acted on this promise, so a record is late after a restart too.
+                if promised > 0 && source.is_trusted(promised) {
+                    source.complete.reached = source.complete.reached.max(promised);
+                }
+                let own = journal_topic(&instruction.application_id, topic);
+                input.journal = Some(Box::new(Journal::open(input, own, self.collector.clone())));
+            }
+            let corrector = self.topology.history_plan().journal.corrections.get(topic);
+            input.take_role(instruction, corrector.filter(|_| is_follower).cloned());
+            input.stop_if_sealed(&instruction.step);
+            input.prepare_head();
+        }
+        true
+    }
+
+    /// Whether the task has drained, and must do nothing until it knows its next role.
+    pub(crate) fn is_frozen(&self) -> bool {
+        let Some(version) = &self.version else { return false };
+        let (instruction, step) = (&version.instruction, version.step);
+        let has_stopped = match instruction.step {
+            Step::Drain { id, .. } => step == id,
+            Step::Hold => true,
+            Step::Run | Step::Pause(_) => false,
+        };
+        has_stopped || version.awaits_reopening || !(instruction.role_since..=instruction.generation).contains(&step)
+    }
+
+    /// Continues with the current instruction. Returns whether anything has changed. `stores` are the logged ones.
+    pub(crate) fn advance_version<'a>(
+        &mut self,
+        inputs: &mut [Input],
+        ops: &mut Operators,
+        logs: &mut TaskLogs,
+        stores: impl Iterator<Item = &'a Arc<str>> + Clone,
+    ) -> Result<bool> {
+        let is_frozen = self.is_frozen();
+        let Some(version) = self.version.as_mut().filter(|version| !version.awaits_reopening) else {
+            return Ok(false);
+        };
+        let (instruction, mut has_changed) = (&*version.instruction, false);
+        for input in inputs.iter_mut().filter(|_| !is_frozen) {
+            ops.dirty |= input.mark_position()?;
+            has_changed |= input.seal(&instruction.step)?;
+        }
+        let has_offsets = inputs.iter().all(|input| input.position.is_some());
+        let is_idle = has_offsets && !ops.graph.is_emitting() && ops.graph.calls().held_records() == 0;
+        let completed = match instruction.step {
+            Step::Hold => 0,
+            _ if version.step < instruction.role_since => {
+                // The promotion has written the replies that callers got to the changelog, so restore them.
+                let mut requests = self.topology.history_plan().journal.request_stores.iter();
+                let has_replies = requests.any(|names| stores.clone().any(|store| names.contains(store)));
+                version.awaits_reopening = has_replies && version.step > 0 && instruction.follows.is_none();
+                logs.wants_reopening |= version.awaits_reopening;
+                instruction.role_since
+            }
+            Step::Pause(id) if has_offsets => id,
+            Step::Drain { id, clock, .. }
+                if is_idle && self.lanes.iter().all(|lane| lane.promise >= seal_promise(id, clock)) =>
+            {
+                id
+            }
+            _ => 0,
+        };
+        has_changed |= completed > version.step;
+        version.step = version.step.max(completed);
+        version.promised_ms = version.promised_ms.max(self.collector.stamper().promise().time());
+        if has_changed {
+            logs.wants_commit = true;
+            ops.dirty |= has_offsets;
+        }
+        // The last promise is committed with the step. A frozen task that is reopened may be unable to send it.
+        if !is_frozen && self.is_frozen() {
+            self.send_markers(ops)?;
+        }
+        Ok(has_changed)
+    }
+
+    pub(crate) fn version_marks(&self, input: &Input, graph: &TaskGraph) -> VersionMarks {
+        let Some(version) = &self.version else {
+            return VersionMarks::default();
+        };
+        let held = graph.calls().held_stamp().map(|(stamp, _)| stamp.time());
+        let unwritten = input
+            .journal
+            .as_ref()
+            .and_then(|journal| journal.left_over_ms)
+            .into_iter()
+            .chain(held)
+            .min();
+        let mut marks = VersionMarks {
+            step: version.step,
+            promised_ms: version.promised_ms,
+            unwritten_ms: unwritten.map_or(0, |ms| ms.max(1)),
+            ..VersionMarks::default()
+        };
+        if let (Some(journal), InputOrder::Source(source)) = (&input.journal, &input.order) {
+            marks.clock_ms = journal
+                .opened
+                .clock_ms
+                .max(source.max_fetched_ms)
+                .max(source.complete.reached);
+            marks.complete_ms = source.complete.reached.max(0);
+            marks.journaled = input
+                .position
+                .filter(|_| journal.gap.is_none())
+                .unwrap_or(journal.opened.journaled);
+            if input.feed.is_waiting() {
+                marks.journaled = -1;
+            }
+            (marks.epoch, marks.cursor) = (journal.epoch, journal.cursor);
+        }
+        marks
+    }
+}
+
+impl Input {
+    /// Stops a source partition once it is complete up to the clock of a drain. Returns whether it did.
+    fn seal(&mut self, step: &Step) -> Result<bool> {
+        let Step::Drain { id, clock, remains } = step else {
+            return Ok(false);
+        };
+        if let Some((ends, offsets)) = remains {
+            self.leave_journal(ends, offsets);
+        }
+        let (Some(journal), InputOrder::Source(source)) = (&mut self.journal, &mut self.order) else {
+            return Ok(false);
+        };
+        let next_time = self.head_timestamp.map(|timestamp| source.observe_timestamp(timestamp));
+        let is_complete = source.complete.reached >= *clock || next_time > Some(*clock);
+        // A follower stops where the live version did, even if a late record has arrived since.
+        let decides = !journal.follows() && self.feed.is_live();
+        if let Some(position) = self
+            .position
+            .filter(|_| decides && is_complete && journal.cursor.sealed < *id)
+        {
+            journal.mark(self.partition.partition, EntryKind::Seal, position, *id)?;
+            journal.cursor.sealed = *id;
+        }
+        Ok(self.stop_if_sealed(step))
+    }
+
+    fn stop_if_sealed(&mut self, step: &Step) -> bool {
+        let (Step::Drain { id, clock, .. }, Some(journal), InputOrder::Source(source)) =
+            (step, &self.journal, &mut self.order)
+        else {
+            return false;
+        };
+        let stops = journal.cursor.sealed >= *id && source.until >= 0;
+        if stops {
+            (source.until, source.sealed) = (-1, seal_promise(*id, *clock));
+            source.complete.reached = source.complete.reached.max(*clock);
+        }
+        stops
+    }
+}

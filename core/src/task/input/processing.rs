@@ -1,0 +1,99 @@
+//! The loops that process a batch of a task's records.
+
+use std::time::Duration;
+
+use super::{
+    Inputs,
+    readiness::Readiness,
+    selector::{head_timestamp, process_head},
+};
+use crate::{dsl::engine::TaskGraph, error::Result, task::operators::Operators};
+
+impl Inputs {
+    /// Returns the number of processed records, and when to call again even if no record arrives.
+    pub(crate) fn process(
+        &mut self,
+        ops: &mut Operators,
+        max: usize,
+        now: Duration,
+        should_continue: impl FnMut(&TaskGraph) -> bool,
+    ) -> Result<(usize, Option<Duration>)> {
+        let done = match (&mut self.all[..], &mut self.order) {
+            ([], _) => 0,
+            (inputs, Some(order)) => order.process(inputs, ops, max, should_continue)?,
+            ([input], None) if input.pacing.until.is_none() => self.process_single(ops, max, should_continue)?,
+            _ => return self.process_by_time(ops, max, now, should_continue),
+        };
+        Ok((done, None))
+    }
+
+    /// The fast path for a single input, which needs no record selection.
+    fn process_single(
+        &mut self,
+        ops: &mut Operators,
+        max: usize,
+        mut should_continue: impl FnMut(&TaskGraph) -> bool,
+    ) -> Result<usize> {
+        let mut done = 0;
+        while done < max {
+            if !process_head(&mut self.all, 0, &ops.graph, &ops.name)? {
+                break;
+            }
+            done += 1;
+            if !should_continue(&ops.graph) {
+                break;
+            }
+        }
+        ops.dirty |= done > 0 || ops.graph.is_emitting();
+        Ok(done)
+    }
+
+    fn process_by_time(
+        &mut self,
+        ops: &mut Operators,
+        max: usize,
+        now: Duration,
+        mut should_continue: impl FnMut(&TaskGraph) -> bool,
+    ) -> Result<(usize, Option<Duration>)> {
+        let mut done = 0;
+        match self.selector.readiness(&mut self.all, now) {
+            Readiness::NotReady => return Ok((0, None)),
+            Readiness::At(at) => return Ok((0, Some(at))),
+            Readiness::Ready => {}
+        }
+        self.selector.clear();
+        for n in 0..self.all.len() {
+            self.selector.offer(&mut self.all, n, &ops.graph, &ops.name)?;
+        }
+        while done < max {
+            let Some(n) = self.selector.pop() else { break };
+            let until = self.all[n].pacing.until;
+            if until.is_some() && self.all[n].head_timestamp > until {
+                break;
+            }
+            ops.dirty = true;
+            done += usize::from(process_head(&mut self.all, n, &ops.graph, &ops.name)?);
+            self.selector.offer(&mut self.all, n, &ops.graph, &ops.name)?;
+            if !should_continue(&ops.graph) {
+                break;
+            }
+            // An input is drained, so check again whether the others may continue without it.
+            if self.all.get(n).is_some_and(|i| i.buffered() == 0)
+                && (until.is_some() || self.selector.readiness(&mut self.all, now) != Readiness::Ready)
+            {
+                break;
+            }
+        }
+        Ok((done, None))
+    }
+
+    pub(crate) fn next_timestamp(&mut self, ops: &Operators) -> Result<Option<i64>> {
+        let mut lowest: Option<i64> = None;
+        for input in &mut self.all {
+            if let Some(timestamp) = head_timestamp(input, &ops.graph, &ops.name)? {
+                lowest = Some(lowest.map_or(timestamp, |lowest| lowest.min(timestamp)));
+            }
+        }
+        Ok(lowest)
+    }
+}

@@ -1,0 +1,525 @@
+//! Sends the output of all tasks of a thread through the thread's single producer.
+//!
+//! [`Output`] keeps the state that must outlive a producer: whether a transaction is open, the first fatal error (after
+//! which no record is accepted), and the acknowledged changelog positions.
+
+mod overlap;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    sync::Arc,
+    time::Duration,
+};
+
+use rustc_hash::FxHashMap;
+
+use super::{
+    KnownCounts, SizeLimits,
+    rejections::{Rejections, Verdict},
+};
+use crate::{
+    cluster::{
+        ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, Result, Sent, Step, TaskId,
+        TopicHandle,
+        codes::{INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
+    },
+    state::{Admission, StoreIndex},
+};
+
+/// The maximum number of 1 ms waits for the response to a record that is sent alone.
+const MAX_ACK_WAITS: u32 = 120_000;
+
+/// Creates a producer for the thread, always with the same transactional ID.
+pub type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
+
+/// A topic handle that is valid for the current producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ResolvedTopic {
+    producer_generation: u32,
+    /// The version of [`KnownCounts`] that `partitions` reflects.
+    counts_generation: u32,
+    pub(super) handle: TopicHandle,
+    pub(super) partitions: i32,
+}
+
+/// The producer of a thread.
+pub struct Output {
+    producer: RefCell<Option<Box<dyn Producer>>>,
+    factory: RefCell<ProducerFactory>,
+    /// Waits briefly for space in the producer's buffers. Returns false if the thread is stopping.
+    wait_for_room: RefCell<Box<dyn FnMut() -> bool>>,
+    pub(super) exactly_once: bool,
+    /// Under at-least-once, changelog records that are sent once all other output is acknowledged (`held_changes.rs`).
+    pub(super) released_changes: RefCell<Vec<super::held_changes::ReleasedChanges>>,
+    next_release_at: Cell<Duration>,
+    /// Incremented for each new producer, which invalidates topic handles.
+    producer_generation: Cell<u32>,
+    in_transaction: Cell<bool>,
+    error: RefCell<Option<ClusterError>>,
+    changelogs: RefCell<FxHashMap<(TopicHandle, i32), (TaskId, StoreIndex)>>,
+    acknowledged: RefCell<FxHashMap<TaskId, BTreeMap<StoreIndex, i64>>>,
+    handles: RefCell<FxHashMap<String, TopicHandle>>,
+    /// The highest acknowledged offset of each partition that is not a changelog.
+    last_offsets: RefCell<FxHashMap<(TopicHandle, i32), i64>>,
+    sent_count: Cell<u64>,
+    dead_letter_topics: Vec<Arc<str>>,
+    dead_letters: Cell<u64>,
+    rejections: Rejections,
+    limits: RefCell<SizeLimits>,
+    counts: Arc<KnownCounts>,
+    /// Counts the records that this thread wrote to a repartition topic and has not consumed yet. The key is the full
+    /// topic name. Only topics whose reading tasks wait for such records have an entry (`input/interleave.rs`).
+    pub written: FxHashMap<String, std::rc::Rc<super::Written>>,
+    /// The wall clock at the start of the thread's current processing round.
+    pub wall_ms: Cell<i64>,
+    /// Whether the last records were rejected with `INVALID_TIMESTAMP`.
+    invalid_timestamp: Cell<bool>,
+    overlap: overlap::Overlap,
+}
+
+impl Output {
+    pub fn new(
+        factory: ProducerFactory,
+        exactly_once: bool,
+        wait_for_room: Box<dyn FnMut() -> bool>,
+        limits: SizeLimits,
+    ) -> Result<Self> {
+        let output = Self {
+            producer: RefCell::new(None),
+            factory: RefCell::new(factory),
+            wait_for_room: RefCell::new(wait_for_room),
+            exactly_once,
+            released_changes: RefCell::default(),
+            next_release_at: Cell::default(),
+            producer_generation: Cell::new(0),
+            in_transaction: Cell::new(false),
+            error: RefCell::new(None),
+            changelogs: RefCell::default(),
+            acknowledged: RefCell::default(),
+            handles: RefCell::default(),
+            last_offsets: RefCell::default(),
+            sent_count: Cell::new(0),
+            dead_letter_topics: Vec::new(),
+            dead_letters: Cell::new(0),
+            rejections: Rejections::default(),
+            limits: RefCell::new(limits),
+            counts: Arc::default(),
+            written: FxHashMap::default(),
+            wall_ms: Cell::new(0),
+            invalid_timestamp: Cell::new(false),
+            overlap: overlap::Overlap::default(),
+        };
+        output.renew()?;
+        Ok(output)
+    }
+
+    /// Shares the partition counts with the thread that refreshes them.
+    pub fn sharing(self, counts: Arc<KnownCounts>) -> Self {
+        Self { counts, ..self }
+    }
+
+    /// Replaces the producer. Acknowledged positions are kept, because a commit with an unknown outcome may turn out to
+    /// have succeeded.
+    pub fn renew(&self) -> Result<()> {
+        self.collect_acknowledged();
+        self.overlap.discard_held_output();
+        // Drop the old producer first: two incarnations must never coexist.
+        *self.producer.borrow_mut() = None;
+        self.producer_generation
+            .set(self.producer_generation.get().wrapping_add(1));
+        self.in_transaction.set(false);
+        self.changelogs.borrow_mut().clear();
+        self.handles.take();
+        self.last_offsets.take();
+        self.released_changes.take();
+        *self.error.borrow_mut() = None;
+        *self.producer.borrow_mut() = Some((self.factory.borrow_mut())()?);
+        Ok(())
+    }
+
+    fn with_producer<T>(&self, f: impl FnOnce(&mut dyn Producer) -> Result<T>) -> Result<T> {
+        match self.producer.borrow_mut().as_mut() {
+            Some(producer) => f(producer.as_mut()),
+            None => Err(no_producer()),
+        }
+    }
+
+    #[inline]
+    pub(super) fn resolve(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
+        let current = (self.producer_generation.get(), self.counts.counts_generation());
+        match cache.get() {
+            Some(resolved) if (resolved.producer_generation, resolved.counts_generation) == current => Ok(resolved),
+            _ => self.resolve_uncached(cache, name),
+        }
+    }
+
+    #[cold]
+    fn resolve_uncached(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
+        let (producer_generation, counts_generation) =
+            (self.producer_generation.get(), self.counts.counts_generation());
+        if let Some(mut resolved) = cache.get().filter(|r| r.producer_generation == producer_generation) {
+            resolved.counts_generation = counts_generation;
+            return Ok(self.refresh_partition_count(cache, name, resolved));
+        }
+        let lookup_result = self.with_producer(|p| {
+            let handle = p.topic(name)?;
+            Ok(ResolvedTopic {
+                producer_generation,
+                counts_generation,
+                handle,
+                partitions: p.partition_count(handle)?,
+            })
+        });
+        // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
+        // everything since the last commit.
+        let resolved = self.track_error(lookup_result.map_err(|e| match e.class {
+            ErrorClass::Retry | ErrorClass::Unknown => e.of_class(ErrorClass::AbortTransaction),
+            _ => e,
+        }))?;
+        cache.set(Some(resolved));
+        self.handles.borrow_mut().insert(name.to_owned(), resolved.handle);
+        self.counts.set_count(name, resolved.partitions);
+        Ok(resolved)
+    }
+
+    /// Refreshes the partition count after some topic has grown. On failure, the old count is kept until the next
+    /// refresh.
+    fn refresh_partition_count(
+        &self,
+        cache: &Cell<Option<ResolvedTopic>>,
+        name: &str,
+        mut resolved: ResolvedTopic,
+    ) -> ResolvedTopic {
+        match self.with_producer(|p| p.partition_count_now(resolved.handle)) {
+            Ok(partitions) => resolved.partitions = partitions,
+            Err(error) => tracing::debug!(topic = name, %error, "could not fetch the partition count; retrying later"),
+        }
+        self.counts.set_count(name, resolved.partitions);
+        cache.set(Some(resolved));
+        resolved
+    }
+
+    /// Registers a topic partition as the changelog of a store.
+    pub(super) fn register_changelog(&self, topic: ResolvedTopic, partition: i32, task: TaskId, store: StoreIndex) {
+        self.changelogs
+            .borrow_mut()
+            .insert((topic.handle, partition), (task, store));
+    }
+
+    /// Like [`send`](Self::send), but for a record whose [size](Self::check_size_or_probe) has not been checked yet.
+    pub(super) fn send_to_sink(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        let is_large = record.payload_bytes() > Admission::UNCHECKED_BYTES;
+        if is_large && self.limits.borrow_mut().applies_to_sink(topic) && self.check_size_or_probe(topic, record)? {
+            return Ok(());
+        }
+        self.send(topic, record)
+    }
+
+    /// Fails with `Refused` if the record is too large. Returns true if the record was sent as a *probe*: alone, to
+    /// test whether the broker accepts its size. The caller must then not send it again.
+    pub(super) fn check_size_or_probe(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
+        if !self.rejections.is_empty()
+            && let Verdict::Refused(error) = self.rejections.look_up(topic, record)
+        {
+            return Err(error);
+        }
+        let Some(size) = self.with_producer(|p| self.limits.borrow_mut().check(topic, record, p))? else {
+            return Ok(false);
+        };
+        self.await_commit()?;
+        self.ensure_begun()?;
+        self.await_acknowledgements()?;
+        self.limits.borrow_mut().begin_probe(size);
+        let sent = self.enqueue(record).and_then(|()| self.await_acknowledgements());
+        self.limits.borrow_mut().end_probe(topic, sent.is_ok());
+        sent.map(|()| true)
+    }
+
+    /// Sends a record. An error of class `Refused` affects only this record.
+    #[inline(always)]
+    pub(super) fn send(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        if self.overlap.is_holding() && self.hold(record)? {
+            return Ok(());
+        }
+        self.ensure_begun()?;
+        if self.rejections.is_empty() {
+            return self.enqueue(record);
+        }
+        self.send_after_rejection(topic, record)
+    }
+
+    #[cold]
+    fn send_after_rejection(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        match self.rejections.look_up(topic, record) {
+            Verdict::NotRejected => self.enqueue(record),
+            Verdict::Refused(error) => Err(error),
+            Verdict::Suspect => {
+                self.await_acknowledgements()?;
+                self.enqueue(record)?;
+                self.await_acknowledgements()?;
+                self.rejections.clear_suspect(topic, record);
+                Ok(())
+            }
+        }
+    }
+
+    fn poll_producer_flush(&self) -> Result<Step<()>> {
+        self.track_error(self.with_producer(|p| p.poll_flush()))
+    }
+
+    fn await_acknowledgements(&self) -> Result<()> {
+        for _ in 0..MAX_ACK_WAITS {
+            if let Step::Done(()) = self.poll_producer_flush()? {
+                return Ok(());
+            }
+            self.wait_briefly()?;
+        }
+        self.track_error(Err(abort_error(
+            "no acknowledgement for a record that was sent individually",
+        )))
+    }
+
+    fn wait_briefly(&self) -> Result<()> {
+        if (self.wait_for_room.borrow_mut())() {
+            return Ok(());
+        }
+        self.track_error(Err(abort_error("the thread stops while it waits for the producer")))
+    }
+
+    #[inline(always)]
+    fn enqueue(&self, record: &ProducerRecord<'_>) -> Result<()> {
+        loop {
+            match self.with_producer(|p| p.send(record)) {
+                Ok(Sent::Queued) => {
+                    self.sent_count.set(self.sent_count.get() + 1);
+                    return Ok(());
+                }
+                Ok(Sent::Full) => self.wait_for_space()?,
+                Err(error) => return self.track_error(Err(error)),
+            }
+        }
+    }
+
+    /// Waits for buffer space. It polls delivery reports first, because only that frees space.
+    #[cold]
+    fn wait_for_space(&self) -> Result<()> {
+        self.track_error(self.with_producer(|p| p.serve()))?;
+        self.wait_briefly()
+    }
+
+    /// Records the first fatal producer error, which is the cause of any later failure.
+    fn track_error<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|error| self.record_error(error))
+    }
+
+    #[cold]
+    fn record_error(&self, mut error: ClusterError) -> ClusterError {
+        if matches!(error.class, ErrorClass::Retry | ErrorClass::Refused) {
+            return error;
+        }
+        let rejected = self.with_producer(|p| Ok(p.take_refused())).unwrap_or_default();
+        if !rejected.is_empty() {
+            self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
+        }
+        let too_large = rejected.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
+        if too_large.is_some_and(|record| self.limits.borrow_mut().record_too_large(&record.partition.topic))
+            || self.rejections.remember(rejected)
+        {
+            tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
+            error.class = ErrorClass::AbortTransaction;
+        }
+        self.error.borrow_mut().get_or_insert_with(|| error.clone());
+        error
+    }
+
+    /// Returns whether the broker has rejected a record's timestamp since the last commit.
+    pub fn has_rejected_timestamp(&self) -> bool {
+        self.invalid_timestamp.get() && !self.rejections.is_empty()
+    }
+
+    /// Returns the error that made the producer unusable, if any.
+    pub fn error(&self) -> Option<ClusterError> {
+        self.error.borrow().clone()
+    }
+
+    #[cold]
+    fn begin_transaction(&self) -> Result<()> {
+        self.track_error(self.with_producer(|p| p.begin_transaction()))?;
+        self.in_transaction.set(true);
+        Ok(())
+    }
+
+    #[inline]
+    pub fn ensure_begun(&self) -> Result<()> {
+        if let Some(error) = &*self.error.borrow() {
+            return Err(error.clone());
+        }
+        if self.exactly_once && !self.in_transaction.get() {
+            self.begin_transaction()?;
+        }
+        Ok(())
+    }
+
+    pub fn in_transaction(&self) -> bool {
+        self.in_transaction.get()
+    }
+
+    /// Returns whether there is output that is not yet committed or acknowledged.
+    pub fn is_writing(&self) -> bool {
+        if self.exactly_once {
+            return self.in_transaction();
+        }
+        !self.released_changes.borrow().is_empty()
+            || !matches!(self.with_producer(|p| p.poll_flush()), Ok(Step::Done(())))
+    }
+
+    /// Returns whether tasks may add to `released_changes` between commits. It returns true at most every 250 ms,
+    /// because sending those records requires a producer flush, and frequent flushes make batches small.
+    pub fn accepts_changes(&self, now: Duration) -> bool {
+        let is_due = now >= self.next_release_at.get()
+            && self.released_changes.borrow().is_empty()
+            && self.rejections.is_empty();
+        if is_due {
+            self.next_release_at.set(now + Duration::from_millis(250));
+        }
+        is_due
+    }
+
+    /// Sends the `released_changes` of the most downstream stores, if all earlier records are acknowledged.
+    pub fn send_released(&self) -> Result<()> {
+        if !self.released_changes.borrow().is_empty() && matches!(self.poll_producer_flush()?, Step::Done(())) {
+            super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))?;
+        }
+        Ok(())
+    }
+
+    /// Polls delivery reports, and fails if a record could not be delivered.
+    pub fn serve(&self) -> Result<()> {
+        match self.track_error(self.with_producer(|p| p.serve())) {
+            Err(e) if e.class == ErrorClass::Retry => Ok(()),
+            other => other,
+        }
+    }
+
+    pub fn poll_init_transactions(&self) -> Result<Step<()>> {
+        self.with_producer(|p| p.poll_init_transactions())
+    }
+
+    pub fn poll_flush(&self) -> Result<Step<()>> {
+        if let Some(error) = self.error() {
+            return Err(error);
+        }
+        let step = self.poll_producer_flush()?;
+        if matches!(step, Step::Done(())) && !self.exactly_once {
+            if super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))? {
+                return self.poll_flush();
+            }
+            self.rejections.clear();
+            self.limits.borrow_mut().committed();
+        }
+        Ok(step)
+    }
+
+    pub fn poll_commit(&self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<Step<()>> {
+        if let Some(commit_result) = self.overlap.take_outcome() {
+            return commit_result.map(Step::Done);
+        }
+        let step = self.track_error(self.with_producer(|p| p.poll_commit(offsets, identity)))?;
+        if matches!(step, Step::Done(())) {
+            self.rejections.clear();
+            self.limits.borrow_mut().committed();
+            self.in_transaction.set(false);
+        }
+        Ok(step)
+    }
+
+    /// Returns whether the producer may begin another transaction.
+    pub fn is_settled(&self) -> bool {
+        self.producer.borrow().as_ref().is_none_or(|p| p.is_settled())
+    }
+
+    pub fn poll_abort(&self) -> Result<Step<()>> {
+        let step = self.with_producer(|p| p.poll_abort())?;
+        if matches!(step, Step::Done(())) {
+            self.in_transaction.set(false);
+        }
+        Ok(step)
+    }
+
+    fn collect_acknowledged(&self) {
+        // If the next transaction has already begun (`overlap.rs`), the producer's acknowledgements belong to it.
+        // Leave them in the producer until that transaction commits.
+        if let Some(producer) = self
+            .producer
+            .borrow_mut()
+            .as_mut()
+            .filter(|_| !self.overlap.is_released())
+        {
+            let changelogs = self.changelogs.borrow();
+            let mut positions = self.acknowledged.borrow_mut();
+            producer.take_acknowledged(&mut |topic, partition, offset| {
+                if let Some((task, store)) = changelogs.get(&(topic, partition)) {
+                    let position = positions.entry(*task).or_default().entry(*store).or_insert(0);
+                    *position = (*position).max(offset + 1);
+                } else {
+                    self.last_offsets.borrow_mut().insert((topic, partition), offset);
+                }
+            });
+        }
+    }
+
+    /// Takes a task's changelog positions (the next offsets to write) that were acknowledged since the last call.
+    pub fn take_positions(&self, task: TaskId) -> Vec<(StoreIndex, i64)> {
+        self.collect_acknowledged();
+        let positions = self.acknowledged.borrow_mut().remove(&task);
+        positions.into_iter().flatten().collect()
+    }
+
+    /// Returns the last acknowledged offset in a partition that is not a changelog. `forget_positions` clears it.
+    pub fn last_offset(&self, topic: &str, partition: i32) -> Option<i64> {
+        let handle = *self.handles.borrow().get(topic)?;
+        self.last_offsets.borrow().get(&(handle, partition)).copied()
+    }
+
+    /// Discards the positions of aborted writes and closed tasks.
+    pub fn forget_positions(&self) {
+        self.collect_acknowledged();
+        self.acknowledged.borrow_mut().clear();
+        self.last_offsets.borrow_mut().clear();
+        self.released_changes.take();
+    }
+
+    /// Adds a topic whose records are dead letters: they are counted, and their size is always checked.
+    pub fn with_dead_letter_topic(mut self, topic: Option<Arc<str>>) -> Self {
+        if let Some(topic) = topic {
+            self.limits.get_mut().always_check(topic.clone());
+            self.dead_letter_topics.push(topic);
+        }
+        self
+    }
+
+    pub(super) fn count_if_dead_letter(&self, topic: &str) {
+        if self.dead_letter_topics.iter().any(|known| **known == *topic) {
+            self.dead_letters.set(self.dead_letters.get() + 1);
+        }
+    }
+
+    /// Returns the number of dead letters since the last call.
+    pub fn take_dead_letters(&self) -> u64 {
+        self.dead_letters.take()
+    }
+
+    /// Returns the number of records passed to the producer.
+    pub fn records_sent(&self) -> u64 {
+        self.sent_count.get()
+    }
+}
+
+fn abort_error(why: &str) -> ClusterError {
+    ClusterError::new(ErrorClass::AbortTransaction, 0, why.to_owned())
+}
+
+fn no_producer() -> ClusterError {
+    abort_error("the producer could not be created")
+}

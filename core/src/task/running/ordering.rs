@@ -1,0 +1,133 @@
+//! The calls for a task of an ordered topology, with its warm start and its journal. Other tasks ignore them.
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+
+use super::Task;
+use crate::{
+    clock::Now,
+    cluster::{Consumer, TopicPartition},
+    dsl::engine::Topology,
+    error::Result,
+    task::{
+        input::{
+            Input,
+            order::{BlockedTask, ChunkStore, Horizon, OrderProgress, version::Instruction},
+        },
+        output::TaskCollector,
+    },
+};
+
+impl Task {
+    /// Makes the task process its inputs in event-time order, if the topology asks for that.
+    pub fn order_by(
+        &mut self,
+        topology: &Topology,
+        collector: &Rc<TaskCollector>,
+        store: Rc<dyn ChunkStore>,
+        wall_ms: i64,
+    ) {
+        let (task, time) = ((&self.ops, &self.logs), (wall_ms, self.time.is_rewound()));
+        if self.inputs.order_by(task, topology, collector, store, time) {
+            self.time.use_lane_idle_time();
+        }
+    }
+
+    /// Makes the source partitions wait for their history. Call it after [`order_by`](Self::order_by). `ends` has the
+    /// high watermarks of the source and history partitions.
+    pub fn start_history(&mut self, topology: &Topology, ends: &BTreeMap<TopicPartition, i64>) {
+        if let Some((order, inputs)) = self.inputs.ordered() {
+            order.start_history(inputs, &mut self.ops, &mut self.logs, topology, ends);
+        }
+    }
+
+    /// Follows the horizon, and returns whether that released a record. `buffer` is the size of a full input buffer.
+    pub fn follow(&mut self, horizon: &Horizon, buffer: usize, now: Now) -> Result<bool> {
+        let Some((order, inputs)) = self.inputs.ordered() else {
+            return Ok(false);
+        };
+        let on_idle_time = |source, time| self.time.advance_source_time(source, time);
+        let is_ready = order.update_promises(inputs, &self.ops, (horizon, buffer), now, on_idle_time)?;
+        Ok(order.advance_warm_start(inputs, &mut self.ops, &mut self.logs) || is_ready)
+    }
+
+    /// Seeks back to the position of each input that has finished reading ahead.
+    pub fn end_scans(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
+        self.inputs.end_scans(consumer, &self.ops.name)
+    }
+
+    /// Returns the highest time seen if it has risen since the last call. The next commit publishes it.
+    pub fn newly_seen(&mut self) -> Option<i64> {
+        let (order, inputs) = self.inputs.ordered()?;
+        order.newly_seen(inputs)
+    }
+
+    /// Returns what has changed since the last call.
+    pub fn take_order_progress(&mut self) -> OrderProgress {
+        (self.inputs.ordered()).map_or_else(OrderProgress::default, |(order, inputs)| order.take_progress(inputs))
+    }
+
+    /// Returns whether a promise can rise that other tasks may wait for. `seen_ms` is the instance's highest time.
+    pub fn has_awaited_promise(&self, seen_ms: i64) -> bool {
+        (self.inputs.order()).is_some_and(|order| order.has_awaited_promise(&self.ops.graph, seen_ms))
+    }
+
+    /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
+    pub fn send_markers(&mut self) -> Result<bool> {
+        (self.inputs.order()).map_or(Ok(false), |order| order.send_markers(&mut self.ops))
+    }
+
+    /// Makes `send_markers` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if
+    /// a user has reset its offsets.
+    pub fn repeat_markers(&self) {
+        if let Some(order) = self.inputs.order() {
+            order.repeat_markers();
+        }
+    }
+
+    /// Returns the cause that has blocked the task's records the longest.
+    pub fn describe_blocked(&self, now: Duration) -> Option<BlockedTask> {
+        self.inputs.order()?.describe_blocked(&self.inputs, &self.ops, now)
+    }
+
+    /// The former name of [`describe_blocked`](Self::describe_blocked).
+    #[deprecated(note = "renamed to `describe_blocked`")]
+    pub fn holdup(&self, now: Duration) -> Option<BlockedTask> {
+        self.describe_blocked(now)
+    }
+
+    /// Applies an instruction, and returns whether it is new. The first call must follow [`start_history`](Self::start_history).
+    pub fn instruct(&mut self, instruction: &Arc<Instruction>) -> bool {
+        (self.inputs.ordered()).is_some_and(|(order, inputs)| order.instruct(inputs, &self.ops, instruction))
+    }
+
+    /// Whether the task has drained, and must do nothing until it knows its next role.
+    pub fn is_frozen(&self) -> bool {
+        self.inputs.order().is_some_and(|order| order.is_frozen())
+    }
+
+    /// Continues with the current instruction, after [`follow`](Self::follow). Returns whether anything has changed.
+    pub fn advance_version(&mut self) -> Result<bool> {
+        let Some((order, inputs)) = self.inputs.ordered() else {
+            return Ok(false);
+        };
+        let stores = self.committed.stores().iter().map(|store| &store.name);
+        order.advance_version(inputs, &mut self.ops, &mut self.logs, stores)
+    }
+
+    /// Fetches for an input that reads a journal. Returns `None` for any other, and otherwise whether it has made progress.
+    pub fn fetch_journal(
+        &mut self,
+        n: usize,
+        consumer: &mut dyn Consumer,
+        max: usize,
+        now: Duration,
+    ) -> Result<Option<bool>> {
+        self.inputs[n].fetch_journal(&self.ops, consumer, max, now)
+    }
+
+    /// Stops reading the journals of another version, before the task is closed.
+    pub fn unassign_journals(&self, consumer: &mut dyn Consumer) {
+        let journals = self.inputs.iter().filter_map(Input::tapped);
+        journals.for_each(|partition| consumer.unassign(partition));
+    }
+}
