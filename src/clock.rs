@@ -2,7 +2,7 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-pub(crate) use millstream_core::clock::{Now, before};
+pub(crate) use millstream_core::clock::{Now, before, millis};
 
 /// The system's monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]

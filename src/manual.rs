@@ -51,6 +51,8 @@ mod metrics {}
 mod event_time {}
 #[doc = include_str!("../docs/ordered-repartition.md")]
 mod ordered_repartition {}
+#[doc = include_str!("../docs/lateness.md")]
+mod lateness {}
 #[doc = include_str!("../docs/replay.md")]
 mod replay {}
 #[doc = include_str!("../docs/warm-start.md")]

@@ -13,5 +13,11 @@ pub struct Now {
 
 /// Returns the wall-clock time that is `age` before `wall_ms`.
 pub fn before(wall_ms: i64, age: Duration) -> i64 {
-    wall_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
+    wall_ms.saturating_sub(millis(age))
+}
+
+/// Returns the whole milliseconds of a duration, at most `i64::MAX`.
+#[doc(hidden)]
+pub fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

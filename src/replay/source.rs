@@ -18,6 +18,7 @@ use super::{
     spool::Spool,
 };
 use crate::{
+    clock::millis,
     dsl::{
         engine::{
             GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, Stamp,
@@ -130,7 +131,11 @@ impl Source {
                     };
                     // Rows with equal times must be sorted by partition. The sorter can therefore be drained only when
                     // a row with a later time shows that no more rows of the previous time will follow.
-                    if reader.order == RowOrder::Sorted && reader.time > before && sorter.exceeds(CHUNK_BYTES) {
+                    if reader.order == RowOrder::Sorted
+                        && reader.bound_ms == 0
+                        && reader.time > before
+                        && sorter.exceeds(CHUNK_BYTES)
+                    {
                         sorter.drain(&mut deliver)?;
                     }
                     sorter.push(&row)?;
@@ -188,7 +193,9 @@ struct Reader {
     /// A graph with only the source node, for its timestamp extractor and deserialization handler.
     graph: TaskGraph,
     order: RowOrder,
-    /// The last valid event time.
+    /// The argument of `Consumed::sort_within`, or zero.
+    bound_ms: i64,
+    /// The last valid event time, or in a sorted input the highest.
     time: i64,
     /// In a warm start, the lowest and the highest event time.
     times: (i64, i64),
@@ -217,10 +224,21 @@ impl Reader {
         if settings.cut_over.is_none() {
             source.topology.reject_misplaced(&mut graph, |_| settings.partitions);
         }
-        let stamps = |partition| (SourceStamps::new(settings.rank, partition, settings.now_ms), -1);
+        let bound_ms = source
+            .topology
+            .order_plan()
+            .sort_bound(&source.declared)
+            .map_or(0, millis);
+        let stamps = |partition| {
+            (
+                SourceStamps::new(settings.rank, partition, settings.now_ms).sorted_within(bound_ms),
+                -1,
+            )
+        };
         Ok(Self {
             graph,
             order: source.input.order(),
+            bound_ms,
             time: -1,
             times: (i64::MAX, -1),
             partitions: (0..settings.partitions).map(stamps).collect(),
@@ -260,18 +278,29 @@ impl Reader {
             Some(_) if row.timestamp < 0 => return Err(timestamp_error(source, &describe_timestamp(row.timestamp))),
             _ => {}
         }
-        if self.order == RowOrder::Sorted && (0..self.time).contains(&time) {
-            let what = format!("the row is {} ms older than the one before it", self.time - time);
+        if self.order == RowOrder::Sorted && (0..self.time.saturating_sub(self.bound_ms)).contains(&time) {
+            let earlier = if self.bound_ms == 0 {
+                "the one before it"
+            } else {
+                "an earlier one, which exceeds sort_within"
+            };
+            let what = format!("the row is {} ms older than {earlier}", self.time - time);
             return Err(source.row_error(&what).advised(UNSORTED_ADVICE));
         }
         // A row without a valid time is ordered after the previous row. Its task drops the row or calls a handler.
+        let stamp_time = if time >= 0 { time } else { self.time };
         if time >= 0 {
-            (self.time, *partition_time) = (time, time.max(*partition_time));
+            *partition_time = time.max(*partition_time);
+            self.time = if self.order == RowOrder::Sorted {
+                self.time.max(time)
+            } else {
+                time
+            };
         }
         Ok(Some(NewRow {
             stamp: match self.order {
                 RowOrder::Arrival => stamps.in_arrival_order(time.max(row.clock.unwrap_or(time))),
-                _ => stamps.in_time_order(self.time),
+                _ => stamps.in_time_order(stamp_time),
             },
             timestamp: row.timestamp,
             partition: row.partition,

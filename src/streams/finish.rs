@@ -19,6 +19,7 @@ struct Finishing<'a>(&'a ThreadControls);
 
 impl Drop for Finishing<'_> {
     fn drop(&mut self) {
+        self.0.set_finishing(false);
         self.0.finish_stages(0);
     }
 }
@@ -40,6 +41,7 @@ impl KafkaStreams {
         Box::pin(async move {
             let (start, running) = (Instant::now(), self.handle.running()?);
             let finishing = Finishing(&running.controls);
+            finishing.0.set_finishing(true);
             let mut before = None;
             loop {
                 self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;

@@ -17,6 +17,7 @@ use super::{
     error::{DriverError, Result},
     feeds::{TopicSource, TopicSources},
     queues::{PipedRecord, QueuedRecord, SourceQueue, wait_order_of},
+    sorting::Sorting,
 };
 use crate::{
     engine::{GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
@@ -68,6 +69,7 @@ pub(super) struct Core {
     pub(super) graph: TaskGraph,
     calls: Option<Calls>,
     clock: Option<DriverClock>,
+    sorting: Option<RefCell<Sorting>>,
     pub(super) capture: Rc<Capture>,
     inputs: RefCell<Inputs>,
     topic_sources: Rc<TopicSources>,
@@ -150,6 +152,7 @@ impl Core {
             // As in an application, ordering replaces `max_task_idle`.
             max_task_idle_ms: if clock.is_some() { 0 } else { settings.max_task_idle_ms },
             clock,
+            sorting: Sorting::for_topology(topology, &graph, settings.wall_clock_ms).map(RefCell::new),
             calls: Calls::for_graph(&graph, settings.manual_calls),
             capture,
             inputs: RefCell::new(Inputs {
@@ -222,6 +225,17 @@ impl Core {
     }
 
     fn pipe_inner(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
+        if let Some(sorting) = self.sorting.as_ref().filter(|_| !self.graph.is_global(source)) {
+            let mut queued = QueuedRecord::default();
+            queued.set(&record);
+            queued.offset = self.inputs.borrow_mut().sources[source.0 as usize].take_offset();
+            let newest_ms = sorting.borrow().newest_ms(source);
+            let timestamp = with_raw(&queued, |raw| self.graph.extract_timestamp(source, &raw, newest_ms))?;
+            sorting
+                .borrow_mut()
+                .hold(source, queued, timestamp, self.wall_clock_ms());
+            return self.process_sorted(sorting);
+        }
         if self.graph.is_global(source) || self.needs_no_queue() {
             self.process_unqueued(source, record, false)?;
         } else {
@@ -230,6 +244,24 @@ impl Core {
             self.enqueue(source, queued)?;
         }
         self.run_ready_work()
+    }
+
+    fn process_sorted(&self, sorting: &RefCell<Sorting>) -> Result<()> {
+        loop {
+            let Some((source, record, timestamp)) = sorting.borrow_mut().pop() else {
+                return Ok(());
+            };
+            with_raw(&record, |raw| self.process(source, raw, timestamp, false))?;
+            self.after_step()?;
+            self.run_ready_work()?;
+        }
+    }
+
+    /// Processes what waits for sorted sources, as in [`Sorting::complete`].
+    fn complete_sorted(&self, time: Option<i64>, wall_ms: i64) -> Result<()> {
+        let Some(sorting) = &self.sorting else { return Ok(()) };
+        sorting.borrow_mut().complete(time, wall_ms);
+        self.process_sorted(sorting).inspect_err(|_| self.capture.abort_step())
     }
 
     /// Processes the queued records and the work that is due, each with all its downstream effects.
@@ -297,12 +329,15 @@ impl Core {
         }
         let result = self.graph.advance_wall_clock(now).map_err(DriverError::from);
         let result = result.and_then(|_| self.commit()).and_then(|()| self.run_ready_work());
-        result.inspect_err(|_| self.capture.abort_step())
+        result.inspect_err(|_| self.capture.abort_step())?;
+        self.complete_sorted(None, now)
     }
 
     /// Returns the stream time that `close_when_idle` gives at the current wall-clock time.
     pub(super) fn idle_time(&self) -> Option<i64> {
         let delay = self.idle_delay_ms.filter(|_| self.inputs.borrow().heap.is_empty())?;
+        let bounds = self.topology.order_plan().sort_bounds.values();
+        let delay = bounds.copied().map(whole_millis).fold(delay, i64::max);
         Some(self.wall_clock_ms.get().saturating_sub(delay))
     }
 
@@ -310,6 +345,7 @@ impl Core {
     /// between the input and that operator. Stages advance in order, so each first receives the upstream results.
     pub(super) fn advance_time(&self, time: Option<i64>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
+        self.complete_sorted(time, i64::MAX)?;
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
         let finished_stages = if time.is_some() { 0 } else { u32::MAX };
         self.is_draining.set(true);

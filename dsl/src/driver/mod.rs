@@ -20,6 +20,7 @@ mod output;
 mod query;
 mod queues;
 mod request;
+mod sorting;
 mod stores;
 pub use builder::DriverBuilder;
 pub use error::{DriverError, Result};

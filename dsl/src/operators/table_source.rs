@@ -265,8 +265,12 @@ impl StreamsBuilder {
         let view = materialized.source_view(store, Some(&planned.plan));
         // The source topic can serve as the changelog only if reading it again gives the same rows. That is not so if
         // `max_ahead` has rejected records or a TTL has expired rows, because the topic still has them. It is also not
-        // so after a warm start (`cut_over`), because the topic lacks the history that was loaded.
-        let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none() && consumed.cut_over.is_none();
+        // so after a warm start (`cut_over`), because the topic lacks the history that was loaded. A sorted
+        // source has processed its records in another order.
+        let is_replayable = consumed.max_ahead.is_none()
+            && materialized.ttl.is_none()
+            && consumed.cut_over.is_none()
+            && consumed.sort_bound.is_none();
         let repartition = consumed.input_repartition::<Option<K>, Option<V>>(
             &source,
             Arc::new(OptionSerde::new(key.clone())),

@@ -235,6 +235,7 @@ impl StreamsBuilder {
             topics: consumed.topics,
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,
+            sort_bound: consumed.sort_bound,
             handles_errors: consumed.errors.is_set(),
             cut_over: consumed.cut_over,
             repartitions: consumed.repartitions,

@@ -12,6 +12,7 @@ mod output;
 mod relay;
 mod repartition;
 mod sink;
+mod sorting;
 mod source;
 mod timestamps;
 

@@ -82,6 +82,7 @@ pub struct Consumed<K, V> {
     /// Whether a panic of the extractor goes to a handler. See `extractor_panics.rs` for the default.
     pub(crate) routes_extractor_panics: Option<bool>,
     pub(crate) max_ahead: Option<std::time::Duration>,
+    pub(crate) sort_bound: Option<std::time::Duration>,
     pub(crate) errors: SourceErrors,
     pub(crate) cut_over: Option<i64>,
     pub(super) corrector: Option<super::correction::Corrector<K, V>>,
@@ -102,6 +103,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             extractor: TimestampExtractor::default(),
             routes_extractor_panics: None,
             max_ahead: None,
+            sort_bound: None,
             errors: SourceErrors::default(),
             cut_over: None,
             corrector: None,
@@ -316,6 +318,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             let serdes = builder.source_serdes.entry(topic.name().clone());
             serdes.or_insert_with(|| crate::serde::TopicSerdes::new(&key, &value));
         }
+        self.declare_sorting(name, builder);
         self.declare_history(name, builder);
         self.declare_corrections(name, (&key, &value), builder);
         if self.repartitions && self.is_global {

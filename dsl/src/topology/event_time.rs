@@ -13,7 +13,8 @@ use std::time::Duration;
 /// A reader cannot know whether a slow writer still has an older record, unless that writer says so. Each source record
 /// therefore gets a *stamp*: the highest timestamp of its partition so far. Ties are broken by the order in which the
 /// sources were declared, then by partition and offset. So declare a table before the stream that is joined with it.
-/// Disorder within a source partition is kept, and needs a grace period.
+/// Disorder within a source partition is kept, unless the source has `Consumed::sort_within`. Its stamp is then the
+/// record's own timestamp, but at least the highest one minus the bound.
 ///
 /// Due work is stamped with its due time. Everything that a record or due work causes carries its stamp through all
 /// repartition topics. A reader processes the lowest stamp once every writer has promised not to send a lower one.
@@ -24,6 +25,10 @@ use std::time::Duration;
 /// history that is written while the application runs, provided that all topics are written in timestamp order. With
 /// `close_when_idle`, or with slack on live input, the promise also advances with the clock. In a topic that a source
 /// connector fills, it never passes the source's watermark.
+///
+/// In an exact topology, a partition is not idle while its own timestamps advance, and an idle one promises at most the
+/// wall clock. An instance whose clock is slow therefore delays results by as much. Neither rule is needed with broker
+/// timestamps.
 ///
 /// Under at-least-once, records that are repeated after a failure are processed out of order.
 ///
@@ -79,14 +84,15 @@ use std::time::Duration;
 ///   `millstream_task_held_records`, `millstream_task_held_seconds` and `TaskReport::holdup` name it, and after 30 s so
 ///   do `stall()` and the log. The liveness probe still passes.
 /// - **A record is written more than `max_delay` late.** It is processed immediately,
-///   `millstream_out_of_order_records_total` counts it, and a warning gives its delay. If the clock has closed its
-///   window, it is counted as late or goes to the late stream.
+///   `millstream_out_of_order_records_total` counts it, and a warning gives a sufficient `max_delay`. If the clock has
+///   closed its window, it is counted as late or goes to the late stream.
 /// - **A timestamp is more than a day ahead of the wall clock and of its partition.** It does not affect the order or
 ///   the clock. A warning is logged. It still closes the windows and expires the `deduplicate` IDs of the tasks that it
 ///   reaches, as without ordering. The first record of a partition is compared with the other partitions only once the
 ///   application has caught up with them.
-/// - **Any other timestamp is far ahead.** It advances the clock of every task, so records count as late until time
-///   gets there. A warning is logged. `Consumed::max_ahead` prevents this if its limit is below the grace period.
+/// - **Any other timestamp is far ahead.** In an exact topology, its record waits until the wall clock or all other
+///   partitions get there. Otherwise it advances the clock of every task, so records count as late until then, and a
+///   warning is logged. `Consumed::max_ahead` prevents this if its limit is below the grace period.
 /// - **The clock of an instance jumps.** No effect on the order, unless `close_when_idle` is set: then a jump forward
 ///   makes records late, with a warning.
 /// - **Source partitions are added.** Readers wait for the new tasks as soon as the brokers report the partitions.

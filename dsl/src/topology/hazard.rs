@@ -1,7 +1,10 @@
 //! Reports what can give a wrong result: as a warning under `StreamsBuilder::new`, and as an error under `exact`.
 use std::{any::type_name, sync::Arc};
 
-use super::{Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind};
+use super::{
+    Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind,
+    node::{is_internal, store_owner, topics_read, with_upstream},
+};
 use crate::{serde::SharedSerde, window::JoinWindows};
 
 /// One place where results can differ from those of the sequential program.
@@ -19,6 +22,8 @@ pub(crate) struct Hazard {
     pub(super) delay: Option<Arc<str>>,
     /// Whether an input meets records derived from itself.
     pub(super) is_race: bool,
+    /// Whether the hazard needs input that is out of order. Its name is that of a node or a store.
+    needs_disorder: bool,
     site: CallSite,
 }
 
@@ -41,6 +46,7 @@ impl Hazard {
             severity: Severity::Warning,
             delay: None,
             is_race: false,
+            needs_disorder: false,
             site: CallSite::caller(),
         }
     }
@@ -110,7 +116,17 @@ impl Hazard {
 impl TopologyWriter {
     fn open_hazards(&self) -> impl Iterator<Item = &Hazard> {
         let is_open = |hazard: &&Hazard| hazard.risk.is_none_or(|risk| !self.accepted.contains(&risk));
-        self.hazards.iter().filter(is_open)
+        let can_occur = |hazard: &&Hazard| !hazard.needs_disorder || !self.has_sorted_input(&hazard.name);
+        self.hazards.iter().filter(is_open).filter(can_occur)
+    }
+
+    /// Returns whether all sources upstream of a node or a store have `sort_within`.
+    fn has_sorted_input(&self, name: &Arc<str>) -> bool {
+        let node = self.by_name.get(name).copied().or(store_owner(&self.nodes, name));
+        node.is_some_and(|node| {
+            let mut topics = topics_read(&self.nodes, with_upstream(&self.nodes, node)).into_iter();
+            topics.all(|topic| is_internal(&topic) || self.sort_bounds.contains_key(topic.name()))
+        })
     }
 
     pub(super) fn hazard_errors(&self) -> impl Iterator<Item = Violation> {
@@ -183,7 +199,10 @@ impl Builder {
         if !is_stated {
             let text = "its windows must state how long they accept records that are out of order; add \
                         `.grace(seconds(10))` to them, or `.grace(seconds(0))` if each input partition is sorted by time";
-            self.hazards.push(Hazard::if_exact(name, text));
+            self.hazards.push(Hazard {
+                needs_disorder: true,
+                ..Hazard::if_exact(name, text)
+            });
         }
     }
 }

@@ -22,6 +22,7 @@ pub(crate) struct StreamSource {
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) max_ahead: Option<std::time::Duration>,
+    pub(crate) sort_bound: Option<std::time::Duration>,
     pub(crate) handles_errors: bool,
     pub(crate) cut_over: Option<i64>,
     pub(crate) repartitions: bool,
@@ -58,6 +59,7 @@ pub(crate) struct Builder {
     pub(crate) accepted: Vec<super::Risk>,
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,
+    pub(crate) sort_bounds: super::SortBounds,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
     pub(super) serdes: Serdes,
     /// A `JoinTopic` for each stream that was joined by a new key.

@@ -92,6 +92,9 @@ pub(crate) use writer::TopologyWriter;
 use analysis::{Analysis, deadlines, time_flow};
 use node::Node;
 
+/// The argument of `Consumed::sort_within`, by topic.
+pub(crate) type SortBounds = std::collections::BTreeMap<Arc<str>, std::time::Duration>;
+
 /// One connected part of the topology; one task per partition.
 #[derive(Debug)]
 pub struct Subtopology {

@@ -42,6 +42,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,
+    pub(crate) sort_bounds: super::SortBounds,
     pub(crate) violations: Vec<Violation>,
     /// Whether a violation has left out a node, an edge or a store.
     pub(super) is_incomplete: bool,

@@ -77,6 +77,10 @@ impl ThreadControls {
         self.request_commit();
     }
 
+    pub(crate) fn set_finishing(&self, is_finishing: bool) {
+        self.stop.set_finishing(is_finishing);
+    }
+
     pub(crate) fn pause(&self, is_paused: bool) {
         self.stop.pause(is_paused);
         self.wake();

@@ -34,6 +34,8 @@ pub(crate) struct StopFlags {
     /// Set by `KafkaStreams::finish`. An operator closes all its windows if fewer than this many topics are between it
     /// and the application's input.
     finished_stages: AtomicU32,
+    /// Whether `KafkaStreams::finish` is in progress, so that the input has ended.
+    is_finishing: AtomicBool,
 }
 
 impl StopFlags {
@@ -67,6 +69,14 @@ impl StopFlags {
 
     pub(in crate::runtime) fn finished_stages(&self) -> u32 {
         self.finished_stages.load(SeqCst)
+    }
+
+    pub(crate) fn set_finishing(&self, is_finishing: bool) {
+        self.is_finishing.store(is_finishing, SeqCst);
+    }
+
+    pub(in crate::runtime) fn is_finishing(&self) -> bool {
+        self.is_finishing.load(SeqCst)
     }
 
     pub(crate) fn pause(&self, is_paused: bool) {

@@ -18,7 +18,7 @@ use crate::{
     task::{
         CommittedMetadata, next_due_time,
         order::{
-            processed_below, stamp_time,
+            processed_below, read_below, stamp_time,
             version::{SourceOffsets, VersionMarks, journal_topic},
         },
     },
@@ -34,6 +34,11 @@ pub(super) struct InputProgress {
 impl InputProgress {
     pub(super) fn processed(&self) -> i64 {
         processed_below(self.committed.offset, &self.committed.metadata)
+    }
+
+    /// A sorted source has journaled the records that it still holds.
+    fn read(&self) -> i64 {
+        read_below(self.committed.offset, &self.committed.metadata)
     }
 }
 
@@ -127,9 +132,9 @@ impl Progress {
     /// Fails unless the journals lead up to the committed offsets, so that a follower can continue from those.
     pub(super) fn require_whole_journals(&self, log: &Log<'_>) -> Result<()> {
         let sources = self.program(log).sources;
-        for (TopicPartition { topic, partition }, InputProgress { committed, marks, .. }) in &self.inputs {
+        for (TopicPartition { topic, partition }, input @ InputProgress { committed, marks, .. }) in &self.inputs {
             let has_run = marks.journaled < 0 || CommittedMetadata::decode(&committed.metadata).partition_time >= 0;
-            if sources.contains(&**topic) && has_run && marks.journaled != committed.offset {
+            if sources.contains(&**topic) && has_run && marks.journaled != input.read() {
                 return Err(rejection(format!(
                     "the journal of {} lacks input of {topic}-{partition}: its task has last run without journal(), or has not finished its history",
                     self.id
@@ -172,7 +177,7 @@ impl Progress {
     pub(super) fn offsets(&self, log: &Log<'_>) -> SourceOffsets {
         let of_topic = |topic: String| {
             let inputs = self.inputs.iter().filter(|(partition, _)| *partition.topic == *topic);
-            let offsets = inputs.map(|(_, input)| input.committed.offset).collect();
+            let offsets = inputs.map(|(_, input)| input.read()).collect();
             (topic, offsets)
         };
         self.program(log).sources.into_iter().map(of_topic).collect()

@@ -2,6 +2,7 @@
 mod following;
 mod promotion;
 mod rejections;
+mod sorted;
 mod tools;
 
 use millstream::{

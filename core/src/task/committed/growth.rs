@@ -55,6 +55,12 @@ impl<'a> Succession<'a> {
                 "rebuild the state from the input",
             ));
         }
+        if self.all_metadata().any(OffsetMetadata::holds_sorted_records) {
+            return Err(Obstacle(
+                "records of a source with sort_within are still waiting",
+                "stop the producers and let the old application catch up, or first deploy it with a bound of zero",
+            ));
+        }
         let is_unfinished = |metadata: &OffsetMetadata| {
             metadata.move_phase.is_some()
                 || metadata.history_phase.is_some_and(|phase| phase != HistoryPhase::Done)

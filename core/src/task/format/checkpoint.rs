@@ -88,6 +88,20 @@ pub fn processed_below(committed: i64, metadata: &str) -> i64 {
     checkpoint.map_or(committed, |c| c.read_offset.max(committed))
 }
 
+/// Returns the offset below which a source partition has been read. The committed offset of a sorted one can be lower.
+#[doc(hidden)]
+pub fn read_below(committed: i64, metadata: &str) -> i64 {
+    let checkpoint = OffsetMetadata::decode(metadata).checkpoint;
+    checkpoint.map_or(committed, |c| c.read_offset.max(committed))
+}
+
+impl OffsetMetadata {
+    /// Returns whether records of a source partition wait to be sorted.
+    pub(crate) fn holds_sorted_records(&self) -> bool {
+        self.last_stamp_ms.is_some() && self.checkpoint.is_some()
+    }
+}
+
 /// Returns whether the metadata of an ordered topic's offset has a checkpoint that refers to the logs of this cluster.
 pub fn has_checkpoint(metadata: &str, cluster: u32) -> bool {
     let metadata = OffsetMetadata::decode(metadata);

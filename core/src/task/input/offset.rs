@@ -28,12 +28,13 @@ impl Input {
     /// A transaction must contain an offset. Otherwise the group coordinator cannot fence it, and a member that the
     /// group has already replaced could still commit it.
     pub(crate) fn processed_to(&self) -> Option<i64> {
-        self.position.or(self.last_valid_position)
+        let held = self.order.oldest_sorted_offset();
+        held.or(self.position).or(self.last_valid_position)
     }
 
     /// Returns whether the offset has moved or must be recommitted. Brokers reject offsets of a nonexistent topic.
     pub(crate) fn needs_commit(&self) -> bool {
-        let has_moved = self.position != self.committed_offset();
+        let has_moved = self.processed_to() != self.committed_offset();
         self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_topic_id()))
     }
 
@@ -75,7 +76,7 @@ impl Input {
         (metadata.partition_time, metadata.table) = (Some(self.partition_time), self.table);
         metadata.move_limit = self.limit.filter(|_| metadata.move_phase == Some(MovePhase::Drain));
         metadata.operators.named.extend_from_slice(&self.unknown_entries);
-        self.order.add_to_metadata(metadata);
+        self.order.add_to_metadata(self.position, metadata);
     }
 
     pub(crate) fn attempt_commit(&mut self, offset: i64, metadata: Box<OffsetMetadata>) {

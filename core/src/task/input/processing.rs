@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use super::{
-    Inputs,
-    readiness::Readiness,
-    selector::{head_timestamp, process_head},
-};
+use super::{Inputs, readiness::Readiness, selector::process_head};
 use crate::{dsl::engine::TaskGraph, error::Result, task::operators::Operators};
 
 impl Inputs {
@@ -90,7 +86,7 @@ impl Inputs {
     pub(crate) fn next_timestamp(&mut self, ops: &Operators) -> Result<Option<i64>> {
         let mut lowest: Option<i64> = None;
         for input in &mut self.all {
-            if let Some(timestamp) = head_timestamp(input, &ops.graph, &ops.name)? {
+            if let Some(timestamp) = input.next_timestamp(&ops.graph, &ops.name)? {
                 lowest = Some(lowest.map_or(timestamp, |lowest| lowest.min(timestamp)));
             }
         }

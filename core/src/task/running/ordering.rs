@@ -7,11 +7,11 @@ use crate::{
     clock::Now,
     cluster::{Consumer, TopicPartition},
     dsl::engine::Topology,
-    error::Result,
+    error::{Error, ErrorKind, Result},
     task::{
         input::{
             Input,
-            order::{BlockedTask, ChunkStore, Horizon, OrderProgress, version::Instruction},
+            order::{BlockedTask, ChunkStore, Horizon, IdleCheck, OrderProgress, version::Instruction},
         },
         output::TaskCollector,
     },
@@ -30,6 +30,33 @@ impl Task {
         if self.inputs.order_by(task, topology, collector, store, time) {
             self.time.use_lane_idle_time();
         }
+    }
+
+    /// Fails if the task would repeat records that it has sorted. Call it after [`order_by`](Self::order_by).
+    #[doc(hidden)]
+    pub fn check_sorting(&self) -> Result<()> {
+        let Some(input) = self.inputs.iter().find(|input| input.has_abandoned_records()) else {
+            return Ok(());
+        };
+        let error = Error::new(
+            ErrorKind::TopologyChanged,
+            "sort_within was removed while records wait to be sorted",
+        );
+        Err(error
+            .task(self.ops.name.clone())
+            .at(input.partition().topic.clone(), input.partition().partition)
+            .advised("deploy sort_within(Duration::ZERO) first, and remove it after that version has run"))
+    }
+
+    /// Notes which source partitions are active, before [`follow`](Self::follow). Returns whether only newer end offsets
+    /// can show that one is idle.
+    #[doc(hidden)]
+    pub fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
+        let mut needs_lookup = false;
+        for input in self.inputs.iter_mut() {
+            needs_lookup |= input.check_idleness(check, now);
+        }
+        needs_lookup
     }
 
     /// Makes the source partitions wait for their history. Call it after [`order_by`](Self::order_by). `ends` has the

@@ -173,8 +173,12 @@ impl StreamsBuilder {
         let in_arrival_order = !matches!(consumed.extractor, TimestampExtractor::Custom(_));
         let (has_max_ahead, repartitions) = (consumed.max_ahead.is_some(), consumed.repartitions);
         consumed.errors.skips_by_default = self.inner.borrow().event_time.exact && consumed.errors.handler.is_none();
+        let is_sorted = consumed.sort_bound.is_some();
         let input = self.stream(consumed);
         let builder = &mut *self.inner.borrow_mut();
+        if is_sorted {
+            builder.violation(&input.name, "requests are answered as they arrive: remove sort_within");
+        }
         // Another stream of the topic would see every retry, so it must not share this source.
         builder.stream_sources.pop();
         let (Some(topic), Some(key), Some(value)) = (topic, input.key_serde.clone(), input.value_serde.clone()) else {

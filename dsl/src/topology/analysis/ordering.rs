@@ -7,11 +7,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use super::time_flow::TimeFlow;
 use crate::topology::{
-    SinkTarget, SourceTopics, StoreBuilder, Subtopology, TopicKind, TopicRef, TopologyWriter,
+    SinkTarget, SortBounds, SourceTopics, StoreBuilder, Subtopology, TopicKind, TopicRef, TopologyWriter,
     node::{Node, NodeKind, descendants, internal_sink, is_internal, parents, reachable, store_owner, topic_readers},
     operator::{Output, Time},
 };
@@ -27,6 +28,7 @@ pub struct OrderPlan {
     pub sources: Vec<TopicRef>,
     pub lanes: Vec<Lane>,
     pub writers: Vec<Writer>,
+    pub sort_bounds: SortBounds,
 }
 
 /// Inputs of a sub-topology that are processed in event-time order.
@@ -64,6 +66,14 @@ impl OrderPlan {
         names.map(|name| format!("{application_id}-{name}")).collect()
     }
 
+    /// Returns the argument of `Consumed::sort_within`.
+    pub fn sort_bound(&self, topic: &TopicRef) -> Option<Duration> {
+        self.sort_bounds
+            .get(topic.name())
+            .copied()
+            .filter(|_| !is_internal(topic))
+    }
+
     /// Returns the index of the lane that reads a topic.
     pub fn lane_of(&self, topic: &TopicRef) -> Option<usize> {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
@@ -88,6 +98,12 @@ pub(crate) fn prepare(writer: &mut TopologyWriter) {
     if !writer.event_time.ordered {
         if !writer.event_time.slack.is_zero() || writer.event_time.max_delay.is_some() {
             writer.invalid_argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
+        }
+        if let Some(topic) = writer.sort_bounds.keys().next().cloned() {
+            writer.invalid_argument(
+                &topic,
+                "sort_within requires StreamsBuilder::exact() or EventTime::ordered()",
+            );
         }
         return;
     }
@@ -186,6 +202,7 @@ pub(super) fn plan(
     if !writer.event_time.ordered {
         return (plan, conflicts);
     }
+    plan.sort_bounds = writer.sort_bounds.clone();
     let sources = sources_to_order(writer, subtopologies, time);
     let labels = lane_labels(&sources, &mut conflicts);
     let mut lane_of = BTreeMap::new();
@@ -255,6 +272,9 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
         s.sources.len() > 1
             || s.sources.iter().chain(&s.sinks).any(is_internal)
             || s.sources.iter().any(|topic| writer.history.covers(topic))
+            || s.sources
+                .iter()
+                .any(|topic| writer.sort_bounds.contains_key(topic.name()))
             || s.nodes.iter().any(|n| due_work_nodes.contains(n))
     };
     let acts_on_time = |n: &usize| {

@@ -37,6 +37,10 @@ impl MaxDelay {
         }
     }
 
+    pub(super) fn uses_broker_time(&self) -> bool {
+        self.uses_broker_time
+    }
+
     /// Returns whether an exact topology in strict order has less than the usual default. Polling would then add much
     /// to the wait, so threads wake each other. Replication could exceed it, so the horizon has the log end offsets.
     pub(super) fn is_short(&self) -> bool {

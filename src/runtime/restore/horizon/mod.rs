@@ -5,11 +5,14 @@
 //! Tasks share the highest time they have seen through their offset metadata. The order thus depends neither on the
 //! instances' clocks nor on the age of the data, and an unreadable partition is never mistaken for an idle one.
 //!
-//! A source connector can lag by more than `max_delay`, because of a backlog or an outage. Its topic therefore has its
-//! own horizon, which never exceeds the watermark that the connector has committed.
+//! In an exact topology T is at most the wall clock, so that a producer with a fast clock makes no other one late.
+//!
+//! Two kinds of topic can lag by more than `max_delay`, and have their own horizons. That of a source connector never
+//! exceeds the watermark that the connector has committed. That of a sorted source is delayed by its bound.
 
 mod max_delay;
 mod shared;
+mod sorted;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -20,6 +23,7 @@ use std::{
 use max_delay::MaxDelay;
 use shared::Horizons;
 pub(crate) use shared::SharedHorizon;
+use sorted::SortedTopics;
 
 use crate::{
     clock::{Now, before},
@@ -31,9 +35,9 @@ use crate::{
     log_throttle,
     runtime::{
         Next,
-        shared::{blueprint::Blueprint, connectors::Connectors, state_machine::StateMachine},
+        shared::{blueprint::Blueprint, connectors::Connectors, state_machine::StateMachine, stop_flags::StopFlags},
     },
-    task::order::{HistoryPhase, Horizon, time_seen},
+    task::order::{HistoryPhase, Horizon, IdleCheck, time_seen},
 };
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -52,8 +56,10 @@ pub(crate) struct HorizonTracker {
     shared: Arc<SharedHorizon>,
     state: Arc<StateMachine>,
     connectors: Arc<Connectors>,
-    /// The horizon times of the topics that source connectors write, at the last lookup.
-    by_connector_topic: BTreeMap<String, i64>,
+    stop: Arc<StopFlags>,
+    sorted: SortedTopics,
+    /// The times of the topics that have their own horizon, at the last lookup.
+    by_topic: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
     /// The start and end offsets of repartition topics from before ordering was enabled. Checked once for unread
@@ -102,7 +108,9 @@ impl HorizonTracker {
             shared,
             state: b.state.clone(),
             connectors: b.connectors.clone(),
-            by_connector_topic: BTreeMap::new(),
+            stop: b.stop.clone(),
+            sorted: SortedTopics::new(&b.topology),
+            by_topic: BTreeMap::new(),
             group: b
                 .cluster
                 .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
@@ -181,14 +189,14 @@ impl HorizonTracker {
             self.upcoming_times.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
         }
-        let by_connector_topic = self.connector_topic_times();
-        if by_connector_topic != self.by_connector_topic {
-            (self.by_connector_topic, self.refresh_at) = (by_connector_topic, now.elapsed);
+        let by_topic = self.topic_times(now.elapsed);
+        if self.shared.take_lookup_request() || by_topic != self.by_topic {
+            (self.by_topic, self.refresh_at) = (by_topic, now.elapsed);
         }
         if now.elapsed < self.refresh_at.max(self.retry_at) {
             return;
         }
-        match self.look_up(admin) {
+        match self.look_up(admin, now.elapsed) {
             Ok(Some(horizons)) => {
                 self.shared.publish(horizons);
                 self.refresh_at = now.elapsed + REFRESH_INTERVAL;
@@ -286,17 +294,35 @@ impl HorizonTracker {
         let idle = settings
             .idle_delay()
             .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
-        live.into_iter().chain(idle).fold(max_seen_ms, i64::max)
+        let target = live.into_iter().chain(idle).fold(max_seen_ms, i64::max);
+        match self.distrusts_producers() && !self.stop.is_finishing() {
+            true => target.min(now.wall_ms),
+            false => target,
+        }
     }
 
-    fn connector_topic_times(&self) -> BTreeMap<String, i64> {
-        let topics = self.connectors.sources.iter().map(|source| &source.endpoint.topic);
-        let time_of = |topic: &String| Some((topic.clone(), self.connectors.watermark_ms(topic)?.min(self.time)));
-        topics.filter_map(time_of).collect()
+    /// Returns whether a producer may be behind, or have a fast clock, without making any record late.
+    fn distrusts_producers(&self) -> bool {
+        self.topology.event_time().is_exact() && !self.max_delay.uses_broker_time()
+    }
+
+    fn topic_times(&mut self, now: Duration) -> BTreeMap<String, i64> {
+        let elapsed_delay = match self.stop.is_finishing() {
+            true => Duration::MAX,
+            false => self.max_delay.get(),
+        };
+        let mut times = self.sorted.advance(self.time, elapsed_delay, now);
+        for topic in self.connectors.sources.iter().map(|source| &source.endpoint.topic) {
+            if let Some(watermark) = self.connectors.watermark_ms(topic) {
+                let time = times.entry(topic.clone()).or_insert(self.time);
+                *time = watermark.min(*time);
+            }
+        }
+        times
     }
 
     /// Fetches the end offsets and builds the horizons. Returns `None` if a topic is missing. Its tasks report that.
-    fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizons>> {
+    fn look_up(&mut self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<Option<Horizons>> {
         let plan = self.topology.order_plan();
         let name = |topic: &TopicRef| topic.full_name(&self.application_id);
         let names: Vec<String> = plan.sources.iter().map(name).collect();
@@ -337,11 +363,17 @@ impl HorizonTracker {
             ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
             writers: BTreeMap::new(),
         };
-        let by_connector_topic = self.by_connector_topic.iter().map(split_off).collect();
+        let by_topic = self.by_topic.iter().map(split_off).collect();
         Ok(Some(Horizons {
             common: horizon,
+            check: IdleCheck {
+                looked_up_at: now,
+                max_delay: self.max_delay.get(),
+                awaits_unsorted: self.distrusts_producers(),
+                has_input_ended: self.stop.is_finishing(),
+            },
             has_short_delay: self.max_delay.is_short(),
-            by_connector_topic,
+            by_topic,
         }))
     }
 }

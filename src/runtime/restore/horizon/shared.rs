@@ -12,24 +12,37 @@ use crate::{
     clock::Now,
     cluster::Waker,
     error::Result,
-    task::{Task, order::Horizon},
+    task::{
+        Task,
+        order::{Horizon, IdleCheck},
+    },
 };
 
 /// The current horizons. Each source partition is covered by exactly one of them.
 #[derive(Default)]
 pub(in crate::runtime) struct Horizons {
     pub(super) common: Horizon,
-    /// One horizon for each topic that a source connector writes.
-    pub(super) by_connector_topic: Vec<Horizon>,
+    /// One horizon for each topic that is sorted, or that a source connector writes.
+    pub(super) by_topic: Vec<Horizon>,
+    pub(super) check: IdleCheck,
     /// See [`MaxDelay::is_short`](super::max_delay::MaxDelay::is_short).
     pub(in crate::runtime) has_short_delay: bool,
 }
 
 impl Horizons {
     /// See [`Task::follow`].
-    pub(in crate::runtime) fn apply(&self, task: &mut Task, buffer: usize, now: Now) -> Result<bool> {
+    pub(in crate::runtime) fn apply(
+        &self,
+        task: &mut Task,
+        shared: &SharedHorizon,
+        buffer: usize,
+        now: Now,
+    ) -> Result<bool> {
+        if task.check_idleness(&self.check, now.elapsed) {
+            shared.request_lookup(self.has_short_delay);
+        }
         let mut is_ready = false;
-        for horizon in &self.by_connector_topic {
+        for horizon in &self.by_topic {
             if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
                 is_ready |= task.follow(horizon, buffer, now)?;
             }
@@ -44,6 +57,8 @@ pub(crate) struct SharedHorizon {
     tracker: Arc<dyn Waker>,
     /// Whether the next new time wakes the tracker.
     is_awaited: AtomicBool,
+    /// Whether a task needs newer end offsets to find out if a partition is idle.
+    needs_lookup: AtomicBool,
     /// The stream threads, by index.
     threads: Mutex<BTreeMap<usize, Arc<dyn Waker>>>,
 }
@@ -55,6 +70,7 @@ impl SharedHorizon {
             current: Mutex::default(),
             tracker,
             is_awaited: AtomicBool::new(false),
+            needs_lookup: AtomicBool::new(false),
             threads: Mutex::default(),
         }
     }
@@ -80,6 +96,16 @@ impl SharedHorizon {
     pub(super) fn poll_time_after(&self, known_ms: i64) -> bool {
         self.is_awaited.store(true, SeqCst);
         self.max_seen_ms() > known_ms
+    }
+
+    fn request_lookup(&self, is_urgent: bool) {
+        if !self.needs_lookup.swap(true, SeqCst) && is_urgent {
+            self.tracker.wake();
+        }
+    }
+
+    pub(super) fn take_lookup_request(&self) -> bool {
+        self.needs_lookup.swap(false, SeqCst)
     }
 
     pub(in crate::runtime) fn get(&self) -> Arc<Horizons> {

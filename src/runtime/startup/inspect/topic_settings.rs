@@ -1,6 +1,10 @@
-//! Checks that requests and the versions of global tables have the broker's time, and that no version is deleted.
+//! Checks that requests and the versions of global tables have the broker's time, and that retention deletes
+//! no version and no record that waits to be sorted.
+
+use std::{sync::Arc, time::Duration};
 
 use crate::{
+    clock::millis,
     cluster::{self, Admin, Isolation},
     dsl::engine::Topology,
     runtime::REQUEST_TIMEOUT,
@@ -31,6 +35,7 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
             .map(|(topic, _)| topic.to_string()),
     );
     let mut found = without_arrival_times(admin, topology)?;
+    found.extend(with_short_retention(admin, topology));
     if topics.is_empty() {
         return Ok(found);
     }
@@ -52,6 +57,29 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
         found.extend(deleted_versions(admin, &topics).or_else(|error| if is_exact { Err(error) } else { Ok(None) })?);
     }
     Ok(found)
+}
+
+/// A record can wait for the bound in event time, and then as long again for its partition to be idle.
+fn with_short_retention(admin: &mut dyn Admin, topology: &Topology) -> Vec<String> {
+    let check = |(topic, bound): (&Arc<str>, &Duration)| {
+        // A missing topic has its own error, and the application needs no ACL for this check.
+        let mut setting = |name| {
+            admin
+                .topic_setting(&[topic.to_string()], name, REQUEST_TIMEOUT)
+                .ok()?
+                .pop()?
+        };
+        let (retention_ms, needed_ms) = (setting("retention.ms")?.parse().ok()?, millis(*bound).saturating_mul(2));
+        let expires = (0..needed_ms).contains(&retention_ms)
+            && setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
+        expires.then(|| {
+            format!(
+                "{topic}: with retention.ms={retention_ms}, records can be deleted while they wait for sort_within({bound:?}); \
+                 set retention.ms to at least {needed_ms}, or shorten the bound"
+            )
+        })
+    };
+    topology.order_plan().sort_bounds.iter().filter_map(check).collect()
 }
 
 fn deleted_versions(admin: &mut dyn Admin, topics: &[String]) -> cluster::Result<Option<String>> {

@@ -67,7 +67,8 @@ impl TaskExecutor {
                 continue;
             };
             task.end_scans(consumer)?;
-            work.made_progress |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
+            work.made_progress |=
+                horizon.apply(task, shared, config.buffered_records, now)? && !self.cx.stop.is_paused();
             let progress = task.take_order_progress();
             let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
             if let Some(seen) = progress.newly_seen_ms.max(announced_ms) {

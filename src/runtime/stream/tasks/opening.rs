@@ -1,7 +1,7 @@
 //! Starts an assigned task: fetches its committed offsets, passes it to the state updater for restoration, and builds
 //! it.
 
-use std::{rc::Rc, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Instant};
 
 use super::{
     TaskManager,
@@ -269,14 +269,26 @@ impl TaskManager {
         limit_completeness(&self.cx.topology, task.graph(), &self.cx.whole_since, &self.expiry.gaps);
         apply_settings(&mut task, &self.cx, now)?;
         task.start_timers(&collector);
-        task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);
-        task.start_history(&self.cx.topology, &opened.checked_logs.history_ends);
-        if let Some(role) = &self.cx.role {
-            task.instruct(&role.instruction());
-        }
+        self.start_ordering(&mut task, &collector, &opened.checked_logs.history_ends, now)?;
         (0..task.inputs()).try_for_each(|input| task.assign(input, self.consumer.as_mut()))?;
         let changelogs = self.preparation.plan_changelogs(&mut task, opened.tables, &collector);
         Ok((task, changelogs))
+    }
+
+    fn start_ordering(
+        &self,
+        task: &mut Task,
+        collector: &Rc<TaskCollector>,
+        history_ends: &BTreeMap<TopicPartition, i64>,
+        now: Now,
+    ) -> Result<()> {
+        task.order_by(&self.cx.topology, collector, self.spill.clone(), now.wall_ms);
+        task.check_sorting()?;
+        task.start_history(&self.cx.topology, history_ends);
+        if let Some(role) = &self.cx.role {
+            task.instruct(&role.instruction());
+        }
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 //! position in time order (`source.rs`). An input of a repartition topic has a *merge*, which holds the records of all
 //! upstream tasks and releases them in stamp order (`merge.rs`).
 
-use std::io;
+use std::{io, sync::Arc};
 
 use super::{
     merge::Merge,
@@ -11,9 +11,10 @@ use super::{
 use crate::{
     cluster::RecordBatch,
     dsl::engine::TaskGraph,
+    error::Result,
     task::{
         format::metadata::OffsetMetadata,
-        input::{Input, Origin},
+        input::{Input, Origin, selector::head_timestamp},
     },
 };
 
@@ -44,17 +45,39 @@ impl InputOrder {
         }
     }
 
-    /// Returns the time of the next record that a merge holds.
+    /// Returns the time of the next record that a merge or a sorter holds.
     pub(in crate::task::input) fn next_time(&self) -> Option<i64> {
-        let Self::Merge(merge) = self else { return None };
-        merge.peek().map(|(stamp, _)| stamp.time())
+        match self {
+            Self::Unordered => None,
+            Self::Source(source) => source.sorter.as_ref()?.first_time(),
+            Self::Merge(merge) => merge.peek().map(|(stamp, _)| stamp.time()),
+        }
+    }
+
+    /// Returns the offset of the oldest record that a sorter holds.
+    pub(in crate::task::input) fn oldest_sorted_offset(&self) -> Option<i64> {
+        let Self::Source(source) = self else { return None };
+        source.sorter.as_ref()?.oldest_offset()
+    }
+
+    /// Handles a log that no longer has the records that were read.
+    pub(in crate::task::input) fn forget_offsets(&mut self) {
+        if let Self::Source(source) = self {
+            source.sorter.iter_mut().for_each(|sorter| sorter.detach());
+        }
     }
 
     /// Adds the ordering state to the metadata of the input's offset.
-    pub(in crate::task::input) fn add_to_metadata(&self, metadata: &mut OffsetMetadata) {
+    pub(in crate::task::input) fn add_to_metadata(&self, position: Option<i64>, metadata: &mut OffsetMetadata) {
         match self {
             Self::Unordered => return,
-            Self::Source(source) => metadata.last_stamp_ms = Some(source.time),
+            Self::Source(source) => {
+                metadata.last_stamp_ms = Some(source.time);
+                metadata.checkpoint = source.sorter.as_ref().and_then(|sorter| sorter.checkpoint(position));
+                if source.commits_promise && source.complete.reached >= source.time {
+                    metadata.version.complete_ms = source.complete.reached.max(0);
+                }
+            }
             Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
         }
         metadata.max_fetched_ms = Some(self.max_fetched_ms());
@@ -73,7 +96,11 @@ impl InputOrder {
     pub(in crate::task::input) fn truncate(&mut self, end: i64) -> bool {
         match self {
             Self::Merge(merge) => merge.truncate(end),
-            _ => false,
+            Self::Source(source) => {
+                source.sorter.iter_mut().for_each(|sorter| sorter.truncate(end));
+                false
+            }
+            Self::Unordered => false,
         }
     }
 }
@@ -151,11 +178,31 @@ impl Input {
         }
     }
 
+    /// Returns the timestamp of the record that is likely to be next.
+    pub(in crate::task::input) fn next_timestamp(&mut self, graph: &TaskGraph, task: &Arc<str>) -> Result<Option<i64>> {
+        if self.sorter().is_none() {
+            return head_timestamp(self, graph, task);
+        }
+        Ok(self.order.next_time().or(self.head().map(|_| self.partition_time)))
+    }
+
+    /// Returns the offset after the records that have been processed or journaled.
+    pub(super) fn read_position(&self) -> Option<i64> {
+        self.sorter()
+            .and_then(|sorter| sorter.restored_position())
+            .or(self.position)
+    }
+
+    /// Returns whether records wait to be sorted, although the topology no longer orders the input.
+    pub(crate) fn has_abandoned_records(&self) -> bool {
+        matches!(self.order, InputOrder::Unordered) && self.metadata().holds_sorted_records()
+    }
+
     /// Returns the number of fetched records that have not been processed.
     pub(crate) fn unprocessed_count(&self) -> u64 {
         match &self.order {
             InputOrder::Merge(merge) => merge.held(),
-            _ => self.buffered() as u64,
+            _ => self.buffered() as u64 + self.sorter().map_or(0, |sorter| sorter.held()),
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{InputOrder, Stamp, buffer_failed, stamp::WriterId};
+use super::{InputOrder, Stamp, buffer_failed, source::Next, stamp::WriterId};
 use crate::{
     dsl::engine::{DueUntil, TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,
@@ -120,15 +120,25 @@ impl Lane {
                 bound = bound.min(position_of(merge.bound()));
                 continue;
             }
-            let timestamp = head_timestamp(input, graph, task)?;
+            let next = match input.sorter() {
+                Some(_) => Some(input.next_sorted(graph, task)?),
+                None => None,
+            };
+            let timestamp = match next {
+                Some(_) => None,
+                None => head_timestamp(input, graph, task)?,
+            };
             if let InputOrder::Source(source) = &mut input.order {
-                // Use the input's position in place of the record's offset. It gives the same order without a lookup.
-                let stamp = timestamp
-                    .zip(input.position)
-                    .map(|(timestamp, position)| source.stamp(timestamp, position));
-                match stamp.filter(|stamp| stamp.time() <= source.until) {
-                    Some(stamp) => head = head.min(position_of((stamp, WriterId::default()))),
-                    None => bound = bound.min(position_of((source.bound(input.position), WriterId::default()))),
+                let next = next.unwrap_or_else(|| match timestamp.zip(input.position) {
+                    // Use the input's position in place of the record's offset. It gives the same order without a lookup.
+                    Some((timestamp, position)) => Next::Record(source.stamp(timestamp, position)),
+                    None => Next::Bound(source.bound(input.position)),
+                });
+                let at = |stamp| position_of((stamp, WriterId::default()));
+                match next {
+                    Next::Record(stamp) if stamp.time() <= source.until => head = head.min(at(stamp)),
+                    Next::Record(stamp) => bound = bound.min(at(source.bound_while_stopped(stamp, input.position))),
+                    Next::Bound(stamp) => bound = bound.min(at(stamp)),
                 }
             }
         }
@@ -140,7 +150,7 @@ impl Lane {
 pub(super) fn next_timestamp(input: &Input) -> Option<i64> {
     match &input.order {
         InputOrder::Merge(merge) => Some(merge.head()?.record().timestamp),
-        _ => input.head_timestamp,
+        _ => input.next_held_timestamp().or(input.head_timestamp),
     }
 }
 
@@ -154,13 +164,11 @@ pub(super) fn process(
     task: &Arc<str>,
 ) -> Result<bool> {
     let InputOrder::Merge(merge) = &mut input.order else {
-        if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position)) {
-            source.processed(stamp, head, slack_ms);
-        }
-        if input.journal.is_some() {
-            return super::version::process(input, graph, task);
-        }
-        return process_head(std::slice::from_mut(input), 0, graph, task);
+        let process = |input: &mut Input| process_buffered(input, stamp, slack_ms, graph, task);
+        return match input.sorter() {
+            Some(_) => input.process_sorted(stamp, (graph, task), process),
+            None => process(input),
+        };
     };
     let Some(held) = merge.head() else {
         return Err(buffer_failed(std::io::ErrorKind::InvalidData.into(), task));
@@ -181,4 +189,21 @@ pub(super) fn process(
         .punctuate_stream_time()
         .map(|_| true)
         .map_err(|e| process_error(*e).task(task.clone()))
+}
+
+#[inline(always)]
+fn process_buffered(
+    input: &mut Input,
+    stamp: Stamp,
+    slack_ms: i64,
+    graph: &TaskGraph,
+    task: &Arc<str>,
+) -> Result<bool> {
+    if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position)) {
+        source.processed(stamp, head, slack_ms);
+    }
+    if input.journal.is_some() {
+        return super::version::process(input, graph, task);
+    }
+    process_head(std::slice::from_mut(input), 0, graph, task)
 }

@@ -17,6 +17,10 @@ impl Default for Milestone {
 }
 
 impl Milestone {
+    pub(super) fn forget_pending(&mut self) {
+        self.pending = None;
+    }
+
     pub(super) fn advance(&mut self, newest: (i64, i64), position: i64) {
         for (time, offset) in self.pending.take().into_iter().chain([newest]) {
             if position >= offset {

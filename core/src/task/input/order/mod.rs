@@ -8,6 +8,7 @@
 
 mod blocked;
 mod history;
+mod idleness;
 mod input;
 mod lane;
 mod merge;
@@ -16,6 +17,7 @@ mod promises;
 mod queue;
 mod recovery;
 pub mod replay;
+mod sorting;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -24,6 +26,7 @@ pub mod version;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 pub use blocked::BlockedTask;
+pub use idleness::IdleCheck;
 pub(super) use input::InputOrder;
 pub use promises::OrderProgress;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
@@ -31,7 +34,7 @@ pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use crate::task::{
     format::{
         HistoryPhase,
-        checkpoint::{has_checkpoint, processed_below, time_seen},
+        checkpoint::{has_checkpoint, processed_below, read_below, time_seen},
         stamp::{is_marker, stamp_time, unstamped},
     },
     output::Stamper,
@@ -48,6 +51,7 @@ use {
 
 use super::{Input, Inputs, TaskLogs};
 use crate::{
+    clock::millis,
     cluster::TopicPartition,
     dsl::engine::{Stamp, TaskGraph, TopicRef, Topology},
     error::{Error, ErrorKind, Result},
@@ -139,27 +143,13 @@ impl Inputs {
             input.order = if matches!(topic, Some(TopicRef::Internal(_))) {
                 InputOrder::Merge(Box::new(recovery::open(input, logs, store.clone())))
             } else {
-                let rank = plan
-                    .sources
-                    .iter()
-                    .position(|source| Some(source) == topic)
-                    .unwrap_or(0);
-                // If ordering was only just enabled, the offset metadata has no stamp. Start from the partition time
-                // instead, because the lane's clock must reach that time.
-                let unstamped =
-                    Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= source::MAX_AHEAD_MS);
-                let stamped = input.metadata().last_stamp_ms.or(unstamped);
-                let time = stamped.unwrap_or(-1).min(input.partition_time.max(0));
-                let mut source = Source::new(Stamp::origin(rank, id.partition), time, wall_ms);
-                let mut sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
-                source.is_own_output = sinks.any(|sink| Some(sink) == topic);
-                InputOrder::Source(Box::new(source))
+                InputOrder::Source(Box::new(Source::open(input, (topic, topology), wall_ms, &store)))
             };
         }
         self.order = Some(Box::new(TaskOrder {
             topology: topology.clone(),
             lanes,
-            slack_ms: i64::try_from(slack.as_millis()).unwrap_or(i64::MAX),
+            slack_ms: millis(slack),
             collector: collector.clone(),
             published_ms: -1,
             max_trusted_ms: is_rewound.then_some(wall_ms),

@@ -6,7 +6,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{BlockedTask, Horizon, InputOrder, Stamp, TaskOrder, source::Scan, stamp::Content};
+use super::{
+    BlockedTask, Horizon, IdleCheck, InputOrder, Stamp, TaskOrder,
+    source::{FAR_BEHIND_MS, Scan},
+    stamp::Content,
+};
 use crate::{
     clock::{Now, before},
     cluster::{Consumer, TaskId},
@@ -22,8 +26,10 @@ use crate::{
 
 const LATE_WARNING: &str = "records were written after newer records of other partitions had been processed, and are processed out of \
     order, possibly after their windows have closed; write all input in timestamp order, load history before starting the application, or raise EventTime::max_delay \
-    by delay_ms, which then is also the wait for an idle partition; if another partition had a timestamp from the future, set \
+    to max_delay_s seconds, which then is also the wait for an idle partition; if another partition had a timestamp from the future, set \
     Consumed::max_ahead instead";
+const BEHIND_WARNING: &str = "results wait for a partition whose timestamps advance, but are far behind those of the others; if its \
+    producer is not catching up, correct its clock or take the time of arrival as the event time of that source";
 const OWN_OUTPUT_WARNING: &str = "records of a topic that the topology also writes are processed out of order, possibly after \
     timers have fired and their windows have closed; for the topology's own records, that is what Risk::Feedback accepts, and \
     only repartition() avoids it; for those of other producers, raise EventTime::max_delay";
@@ -227,6 +233,14 @@ impl Inputs {
 }
 
 impl Input {
+    /// See [`Source::check_idleness`](super::source::Source::check_idleness).
+    pub(crate) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
+        let InputOrder::Source(source) = &mut self.order else {
+            return false;
+        };
+        source.check_idleness(check, now)
+    }
+
     fn follow_horizon(&mut self, horizon: &Horizon, wall_ms: i64) {
         match &mut self.order {
             InputOrder::Unordered => {}
@@ -239,9 +253,7 @@ impl Input {
                     .zip(self.position)
                     .filter(|_| has_position)
                 {
-                    let limit = source.until.max(source.complete.reached);
-                    source.complete.advance((horizon.time, *end), position);
-                    source.complete.reached = source.complete.reached.min(limit);
+                    source.follow((horizon.time, *end), position);
                 }
             }
             InputOrder::Merge(merge) => {
@@ -266,19 +278,41 @@ impl Input {
 
     fn log_warnings(&mut self, task: &Arc<str>) {
         let (topic, partition) = (&*self.partition.topic, self.partition.partition);
-        let warn = |count: &mut u64, offset: Option<i64>, delay_ms: Option<i64>, message: &str| {
+        let warn = |count: &mut u64, offset: Option<i64>, delays: Option<(i64, i64)>, message: &str| {
             if *count > 0 && log_throttle::left_out(&format!("{topic} {message}")).is_some() {
-                let records = std::mem::take(count);
-                tracing::warn!(task = &**task, topic, partition, offset, records, delay_ms, "{message}");
+                let (records, (delay_ms, max_delay_s)) = (std::mem::take(count), delays.unzip());
+                tracing::warn!(
+                    task = &**task,
+                    topic,
+                    partition,
+                    offset,
+                    records,
+                    delay_ms,
+                    max_delay_s,
+                    "{message}"
+                );
             }
         };
         match &mut self.order {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
+                let is_behind = source
+                    .behind_since_ms
+                    .is_some_and(|since| source.wall_ms - since > FAR_BEHIND_MS);
+                if is_behind && log_throttle::left_out(&format!("{topic} {BEHIND_WARNING}")).is_some() {
+                    tracing::warn!(
+                        task = &**task,
+                        topic,
+                        partition,
+                        time_ms = source.time,
+                        "{BEHIND_WARNING}"
+                    );
+                }
+                let delays = (source.delay_ms, source.sufficient_delay_s());
                 warn(
                     &mut source.late_records.0,
                     Some(source.late_records.1),
-                    Some(source.delay_ms),
+                    Some(delays),
                     if source.is_own_output {
                         OWN_OUTPUT_WARNING
                     } else {

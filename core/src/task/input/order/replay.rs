@@ -21,6 +21,7 @@ pub struct SourceStamps {
     source: Source,
     origin: u64,
     offset: i64,
+    bound_ms: i64,
 }
 
 impl SourceStamps {
@@ -31,14 +32,28 @@ impl SourceStamps {
             source: Source::new(origin, -1, wall_ms),
             origin,
             offset: -1,
+            bound_ms: 0,
         }
+    }
+
+    /// Applies `Consumed::sort_within`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sorted_within(self, bound_ms: i64) -> Self {
+        Self { bound_ms, ..self }
     }
 
     /// Returns the stamp that a task gives to the next record of the partition.
     #[inline]
     pub fn in_arrival_order(&mut self, timestamp: i64) -> Stamp {
         self.source.time = self.source.observe_timestamp(timestamp);
-        self.in_time_order(self.source.time)
+        let newest_ms = self.source.time;
+        let time = if (0..newest_ms).contains(&timestamp) {
+            timestamp
+        } else {
+            newest_ms
+        };
+        self.in_time_order(time.max(newest_ms.saturating_sub(self.bound_ms)))
     }
 
     /// Returns a stamp with exactly this `time`, for a partition that will be sorted. Ties keep their input order.

@@ -1,15 +1,31 @@
 //! Gives each record of a source partition its *stamp*, the record's position in the time order of all input. While no
 //! record is buffered, this module supplies the lowest stamp that a future record of the partition can have.
 
-use super::{Stamp, milestone::Milestone};
+use std::{rc::Rc, time::Duration};
+
+use super::{ChunkStore, IdleCheck, Stamp, idleness::Activity, milestone::Milestone, sorting::Sorter};
+use crate::{
+    clock::millis,
+    dsl::engine::{TopicRef, Topology},
+    task::input::Input,
+};
 
 /// A timestamp is ignored for ordering if it is more than this far ahead of both the wall clock and the partition time.
 /// Stamps never decrease, so one wrong timestamp would otherwise move all later stamps into the future.
-pub(super) const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
+const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for a partition's first timestamp. It ignores the wall clock, because tests often use an unrelated clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
 /// A clock that is further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal.
 const MAX_SKEW_MS: i64 = 1_000;
+/// A partition that delays results by this much, for as long, is reported.
+pub(super) const FAR_BEHIND_MS: i64 = 30_000;
+
+/// What a lane knows about the next record of a source partition.
+pub(super) enum Next {
+    Record(Stamp),
+    /// The record has not arrived, or cannot be processed yet. It has no lower stamp.
+    Bound(Stamp),
+}
 
 #[derive(Default)]
 pub(in crate::task::input) struct Source {
@@ -17,13 +33,21 @@ pub(in crate::task::input) struct Source {
     /// The highest timestamp processed. Stamps use it, so that the partition keeps its order.
     pub(super) time: i64,
     pub(super) max_fetched_ms: i64,
+    /// Like `max_fetched_ms`, but never raised to the stamp of a late record.
+    newest_ms: i64,
+    pub(super) sorter: Option<Box<Sorter>>,
+    pub(super) activity: Activity,
     /// The time of the last buffered record.
     pub(super) buffered_to: i64,
     /// The time up to which the partition has been scanned.
     pub(super) scanned_to: i64,
     pub(super) wall_ms: i64,
-    /// All records up to this time have been processed.
+    /// All records up to this time have been processed, or are held by the sorter.
     pub(super) complete: Milestone,
+    /// Whether `complete` is committed with the offset.
+    pub(super) commits_promise: bool,
+    /// The wall-clock time since which the partition has been read to its end and far behind the horizon.
+    pub(super) behind_since_ms: Option<i64>,
     pub(super) scan: Scan,
     /// During a promotion, the last time that may be processed, or -1 for none.
     pub(super) until: i64,
@@ -37,7 +61,9 @@ pub(in crate::task::input) struct Source {
     /// `(count, last offset)` of the late records since the last warning. A record is late if it is older than
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late_records: (u64, i64),
+    /// The most by which one of them was behind `complete`, and behind the wall clock.
     pub(super) delay_ms: i64,
+    pub(super) age_ms: i64,
     /// Whether the topology itself writes the topic, so that no `max_delay` is long enough.
     pub(super) is_own_output: bool,
     /// The late records that are not in the metrics yet.
@@ -66,6 +92,7 @@ impl Source {
             origin,
             time,
             max_fetched_ms: time,
+            newest_ms: time,
             wall_ms,
             until: i64::MAX,
             floor: -1,
@@ -73,10 +100,108 @@ impl Source {
         }
     }
 
+    /// Returns the state of an input of a task that was just opened.
+    pub(super) fn open(
+        input: &Input,
+        (topic, topology): (Option<&TopicRef>, &Topology),
+        wall_ms: i64,
+        store: &Rc<dyn ChunkStore>,
+    ) -> Self {
+        let (plan, metadata) = (topology.order_plan(), input.metadata());
+        let rank = plan
+            .sources
+            .iter()
+            .position(|source| Some(source) == topic)
+            .unwrap_or(0);
+        // If ordering was only just enabled, the offset metadata has no stamp. Start from the partition time instead,
+        // because the lane's clock must reach that time.
+        let unstamped = Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= MAX_AHEAD_MS);
+        let time = metadata
+            .last_stamp_ms
+            .or(unstamped)
+            .unwrap_or(-1)
+            .min(input.partition_time.max(0));
+        let mut source = Self::new(Stamp::origin(rank, input.partition.partition), time, wall_ms);
+        let mut sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
+        source.is_own_output = sinks.any(|sink| Some(sink) == topic);
+        source.commits_promise = topology.event_time().is_exact();
+        // Other tasks have acted on this promise, so a record is late after a restart too.
+        let promised_ms = metadata.version.complete_ms;
+        if promised_ms > 0 && source.commits_promise && source.is_trusted(promised_ms) {
+            source.complete.reached = promised_ms;
+        }
+        // A history is sorted when it is loaded.
+        let is_live = topic.is_some_and(|topic| *topic.name() == input.partition.topic);
+        let bound = topic.filter(|_| is_live).and_then(|topic| plan.sort_bound(topic));
+        source.sorter = Sorter::open(input, bound.map(millis), time, store);
+        source
+    }
+
+    /// Notes whether the partition is active. Returns whether only newer end offsets can show that it is idle.
+    pub(super) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
+        let bound_ms = self.sorter.as_ref().map(|sorter| sorter.bound_ms());
+        let bound = Duration::from_millis(bound_ms.filter(|_| !check.has_input_ended).unwrap_or(0).unsigned_abs());
+        let times = (self.newest_ms, self.complete.reached);
+        let needs_lookup = (self.activity).check(times, check.max_delay.max(bound), check.looked_up_at, now);
+        // The clock does not wait for the records that return in a cycle.
+        self.activity.is_active &= (check.awaits_unsorted && !self.is_own_output) || bound_ms.is_some();
+        needs_lookup && self.activity.is_active
+    }
+
+    /// Advances `complete` by a horizon with this `time` and end offset.
+    pub(super) fn follow(&mut self, (mut time, end): (i64, i64), position: i64) {
+        let limit = self.until.max(self.complete.reached);
+        let is_behind = self.activity.is_active && time.saturating_sub(self.newest_ms) > FAR_BEHIND_MS;
+        self.behind_since_ms = match position >= end {
+            true => self.behind_since_ms.or(Some(self.wall_ms)),
+            false => self.behind_since_ms,
+        }
+        .filter(|_| is_behind);
+        if self.activity.is_active {
+            self.complete.forget_pending();
+            time = time.min(self.watermark().saturating_sub(1));
+        }
+        self.complete.advance((time, end), position);
+        self.complete.reached = self.complete.reached.min(limit);
+    }
+
+    /// Returns the lowest time that the partition itself allows for the stamp of a record that has not been read.
+    pub(super) fn watermark(&self) -> i64 {
+        self.sorter.as_ref().map_or(self.time, |sorter| sorter.watermark())
+    }
+
+    /// Returns the time up to which it is too late to sort a record.
+    #[inline]
+    pub(super) fn passed_ms(&self) -> i64 {
+        self.time.max(self.complete.reached).max(self.floor)
+    }
+
+    /// Notes the time of a record that the sorter takes.
+    #[inline]
+    pub(super) fn observe_held(&mut self, time: i64) {
+        (self.max_fetched_ms, self.newest_ms) = (self.max_fetched_ms.max(time), self.newest_ms.max(time));
+        self.activity.has_timely_record = true;
+    }
+
+    #[inline]
+    pub(super) fn held_stamp(&self, (time, offset): (i64, i64)) -> Stamp {
+        Stamp::new(time.max(self.time), self.origin, offset)
+    }
+
+    /// Notes that a record with this sort time and offset has left the sorter.
+    #[inline]
+    pub(super) fn released(&mut self, (time, offset): (i64, i64), timestamp: i64) {
+        self.time = self.time.max(time);
+        if timestamp > time {
+            self.implausible_records = (self.implausible_records.0 + 1, offset);
+        }
+    }
+
     /// Returns the time of the stamp for a record with this timestamp.
     #[inline]
     pub(super) fn observe_timestamp(&mut self, timestamp: i64) -> i64 {
         let time = self.time_after(timestamp);
+        self.newest_ms = self.newest_ms.max(time);
         if self.restamps_late_records && self.is_late(timestamp, time, 0) && self.is_trusted(self.complete.reached) {
             self.floor = self.floor.max(self.complete.reached + 1);
         }
@@ -104,20 +229,19 @@ impl Source {
     /// Returns the partition's time after a record with this timestamp.
     #[inline]
     fn time_after(&self, timestamp: i64) -> i64 {
+        match self.is_plausible(timestamp, self.time) {
+            true => self.time.max(timestamp).max(0),
+            false => self.time,
+        }
+    }
+
+    /// Returns whether a timestamp may advance a partition that has reached `time`.
+    #[inline]
+    pub(super) fn is_plausible(&self, timestamp: i64, time: i64) -> bool {
         // A partition without a time of its own is compared with the rest of the input, once that is known.
-        let reference_time = if self.time > 0 {
-            self.time
-        } else {
-            self.complete.reached
-        };
-        let is_implausible = match reference_time {
-            ..=0 => timestamp > YEAR_3000_MS,
-            time => timestamp.saturating_sub(time.max(self.wall_ms)) > MAX_AHEAD_MS,
-        };
-        if is_implausible {
-            self.time
-        } else {
-            self.time.max(timestamp).max(0)
+        match if time > 0 { time } else { self.complete.reached } {
+            ..=0 => timestamp <= YEAR_3000_MS,
+            time => timestamp.saturating_sub(time.max(self.wall_ms)) <= MAX_AHEAD_MS,
         }
     }
 
@@ -125,6 +249,7 @@ impl Source {
     pub(super) fn observe_timestamp_ahead(&mut self, timestamp: i64) -> i64 {
         if timestamp.saturating_sub(self.max_fetched_ms.max(self.wall_ms)) <= MAX_AHEAD_MS {
             self.max_fetched_ms = self.max_fetched_ms.max(timestamp);
+            self.newest_ms = self.newest_ms.max(timestamp);
         }
         self.max_fetched_ms.min(timestamp)
     }
@@ -149,9 +274,28 @@ impl Source {
             self.implausible_records = (self.implausible_records.0 + 1, offset);
         } else if is_late {
             self.unreported_late_records += 1;
-            let previous_delay_ms = if self.late_records.0 == 0 { 0 } else { self.delay_ms };
-            self.delay_ms = previous_delay_ms.max(self.complete.reached - self.time);
+            if self.late_records.0 == 0 {
+                (self.delay_ms, self.age_ms) = (0, 0);
+            }
+            self.delay_ms = self.delay_ms.max(self.complete.reached - self.time);
+            self.age_ms = self.age_ms.max(self.wall_ms.saturating_sub(timestamp));
             self.late_records = (self.late_records.0 + 1, offset);
+        }
+    }
+
+    /// Returns a `max_delay` in seconds with which the late records would have been in order. The partition is awaited
+    /// while it pauses for less than that, and the horizon is never ahead of the wall clock minus that.
+    pub(super) fn sufficient_delay_s(&self) -> i64 {
+        let pause_ms = Some(millis(self.activity.pause)).filter(|_| self.commits_promise);
+        self.age_ms.min(pause_ms.unwrap_or(i64::MAX)) / 1_000 + 2
+    }
+
+    /// Like [`bound`](Self::bound), while a promotion keeps the record with the stamp `next` from being processed.
+    pub(super) fn bound_while_stopped(&self, next: Stamp, position: Option<i64>) -> Stamp {
+        match self.sorter {
+            // A held record can be older than `complete`.
+            Some(_) => self.bound(position).min(next),
+            None => self.bound(position),
         }
     }
 

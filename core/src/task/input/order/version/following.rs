@@ -126,6 +126,7 @@ impl Input {
     }
 
     pub(super) fn take_role(&mut self, instruction: &Instruction, corrector: Option<RawCorrector>) {
+        let held = self.order.oldest_sorted_offset().zip(self.read_position());
         let Some(journal) = &mut self.journal else { return };
         // A new follower needs a position even if retention has emptied the journal.
         journal.last_entry = None;
@@ -149,6 +150,12 @@ impl Input {
                 written_ms: 0,
                 ..journal.cursor
             };
+            // The records that a sorter holds are before that position, so a restart reads them from the source.
+            journal.held_cursors.clear();
+            if let Some((oldest, position)) = held.filter(|_| !is_new) {
+                journal.cursor.gap_end = start.map_or(0, |_| position);
+                journal.held_cursors.push_back((oldest, journal.cursor));
+            }
             journal.left_over_ms = None;
             self.position.get_or_insert(0);
         }

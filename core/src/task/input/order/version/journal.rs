@@ -44,6 +44,9 @@ pub(in crate::task::input) struct Journal {
     pub(super) corrector: Option<RawCorrector>,
     /// One item for each buffered record, unless the input reads its source unchanged.
     pub(in crate::task::input) buffered: VecDeque<Buffered>,
+    /// The cursors before the records that a sorter holds, each with a source offset. A cursor is left out if it follows
+    /// from the previous one.
+    pub(super) held_cursors: VecDeque<(i64, Cursor)>,
 }
 
 struct Writer {
@@ -85,9 +88,9 @@ impl Journal {
                 headers: Headers::new(),
             },
             opened,
-            gap: input
-                .position
-                .filter(|position| has_processed && *position > opened.journaled),
+            gap: input.read_position().filter(|position| {
+                (has_processed || input.read_position() != input.position) && *position > opened.journaled
+            }),
             last_entry: None,
             left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
             role_since: 0,
@@ -98,12 +101,40 @@ impl Journal {
             reassign_at: None,
             corrector: None,
             buffered: VecDeque::new(),
+            held_cursors: VecDeque::from_iter(input.order.oldest_sorted_offset().map(|offset| (offset, opened.cursor))),
         }
     }
 
     /// Whether the input's position is an offset of its source.
     pub(in crate::task::input) fn has_position(&self) -> bool {
         self.cursor.gap_end >= 0
+    }
+
+    /// Notes that a sorter has taken the record at `offset`, and holds none before `oldest`.
+    pub(in crate::task::input::order) fn remember_cursor(&mut self, offset: i64, oldest: Option<i64>) {
+        while self.held_cursors.get(1).is_some_and(|(next, _)| Some(*next) <= oldest) {
+            self.held_cursors.pop_front();
+        }
+        let place = |cursor: Cursor| (cursor.next, cursor.gap_end);
+        if self.held_cursors.is_empty() || place(self.cursor_at(Some(offset))) != place(self.cursor) {
+            self.held_cursors.push_back((offset, self.cursor));
+        }
+    }
+
+    /// Returns the cursor from which a held record is read again, or without one the current cursor.
+    pub(super) fn cursor_at(&self, held: Option<i64>) -> Cursor {
+        let count = self.held_cursors.partition_point(|(offset, _)| Some(*offset) <= held);
+        let Some((held, (offset, cursor))) = held.zip(count.checked_sub(1).map(|last| self.held_cursors[last])) else {
+            return self.cursor;
+        };
+        let is_in_journal = self.epoch > 0 && offset >= cursor.gap_end;
+        Cursor {
+            next: cursor
+                .next
+                .saturating_add(if is_in_journal { held - offset } else { 0 }),
+            sealed: self.cursor.sealed,
+            ..cursor
+        }
     }
 
     fn written_ms(&self) -> i64 {
@@ -143,9 +174,40 @@ impl Journal {
 }
 
 impl Input {
+    pub(in crate::task::input::order) fn follows_journal(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.follows())
+    }
+
+    /// Returns whether the head record is a journal entry from a warm start.
+    pub(in crate::task::input::order) fn has_history_head(&self) -> bool {
+        let head = self
+            .journal
+            .as_ref()
+            .and_then(|journal| journal.buffered.front()?.entry);
+        head.is_some_and(|(kind, _)| kind == EntryKind::History)
+    }
+
+    /// Advances past the head record without processing it, and journals it unless it is rejected.
+    #[inline]
+    pub(in crate::task::input::order) fn pass_head(&mut self, admission: Admission, timestamp: i64) -> Result<()> {
+        let Some(offset) = self.head().map(|record| record.offset) else {
+            return Ok(());
+        };
+        let Some(mut journal) = self.journal.take() else {
+            self.advance(offset, -1);
+            return Ok(());
+        };
+        let logged = log_head(self, &mut journal, admission, None);
+        pass_logged(self, &mut journal, (offset, -1), timestamp);
+        self.journal = Some(journal);
+        self.prepare_head();
+        logged
+    }
+
     /// Tells followers about offsets without an entry, such as transaction markers. Returns whether it wrote anything.
     pub(super) fn mark_position(&mut self) -> Result<bool> {
-        let (Some(journal), Some(position)) = (&mut self.journal, self.position) else {
+        let position = self.position.filter(|_| self.position == self.read_position());
+        let (Some(journal), Some(position)) = (&mut self.journal, position) else {
             return Ok(false);
         };
         let is_current =
@@ -184,7 +246,7 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     let (Some(record), Some(timestamp)) = (input.head(), input.head_timestamp) else {
         return Ok(false);
     };
-    let (offset, partition) = (record.offset, input.partition.partition);
+    let offset = record.offset;
     let original = journal.buffered.front().and_then(|buffered| buffered.entry);
     let earlier = original.map(|(kind, _)| match kind {
         EntryKind::InHistory => Admission::InHistory,
@@ -194,6 +256,18 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
         Err(e) if e.is_deferral() => return Ok(false),
         admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
     };
+    let clock = match &input.order {
+        InputOrder::Source(source) if source.floor > source.time => Some(source.floor),
+        _ => None,
+    };
+    log_head(input, journal, admission, clock)?;
+    let (stamp, _) = graph.context().collector().stamp(false);
+    pass_logged(input, journal, (offset, timestamp), stamp.time());
+    Ok(true)
+}
+
+fn log_head(input: &Input, journal: &mut Journal, admission: Admission, clock: Option<i64>) -> Result<()> {
+    let original = journal.buffered.front().and_then(|buffered| buffered.entry);
     let (kind, written_ms) = original.unwrap_or((EntryKind::Record, journal.written_ms()));
     let kind = match admission {
         Admission::Processed if input.feed == Feed::History => Some(EntryKind::History),
@@ -201,25 +275,28 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
         Admission::InHistory if kind != EntryKind::History => Some(EntryKind::InHistory),
         Admission::InHistory | Admission::Rejected => None,
     };
-    if let Some(kind) = kind {
+    if let Some((kind, record)) = kind.zip(input.head()) {
+        let partition = input.partition.partition;
         journal.mark_gap(partition)?;
-        let clock = match &input.order {
-            InputOrder::Source(source) if source.floor > source.time => Some(source.floor),
-            _ => None,
-        };
         journal
             .writer
             .append(partition, &Entry { kind, clock, record }, written_ms)?;
-        journal.last_entry = (kind != EntryKind::History).then_some((offset + 1, written_ms));
+        journal.last_entry = (kind != EntryKind::History).then_some((record.offset + 1, written_ms));
     }
+    Ok(())
+}
+
+/// Advances past the head record, whose stamp has the time `clock_ms`.
+fn pass_logged(input: &mut Input, journal: &mut Journal, (offset, timestamp): (i64, i64), clock_ms: i64) {
     if journal.cursor.next == i64::MAX {
-        journal
+        journal.left_over_ms = journal
             .left_over_ms
-            .get_or_insert(graph.context().collector().stamp(false).0.time());
+            .into_iter()
+            .chain(Some(clock_ms).filter(|ms| *ms >= 0))
+            .min();
     }
     input.advance(offset, timestamp);
     if let Some(Buffered { after, .. }) = journal.buffered.pop_front() {
         journal.move_to(after, &mut input.position);
     }
-    Ok(true)
 }

@@ -98,7 +98,6 @@ impl TaskOrder {
         let withholding = || Withholding::new(&instruction.application_id, &instruction.tables);
         self.collector.withhold(is_follower.then(withholding));
         for input in &mut *inputs {
-            let promised = input.metadata().version.complete_ms;
             let InputOrder::Source(source) = &mut input.order else {
                 continue;
             };
@@ -109,10 +108,6 @@ impl TaskOrder {
             };
             let topic = ops.graph.sources()[input.source.0 as usize].name();
             if input.journal.is_none() {
-                // Other tasks have acted on this promise, so a record is late after a restart too.
-                if promised > 0 && source.is_trusted(promised) {
-                    source.complete.reached = source.complete.reached.max(promised);
-                }
                 let own = journal_topic(&instruction.application_id, topic);
                 input.journal = Some(Box::new(Journal::open(input, own, self.collector.clone())));
             }
@@ -198,6 +193,12 @@ impl TaskOrder {
             .and_then(|journal| journal.left_over_ms)
             .into_iter()
             .chain(held)
+            .chain(
+                input
+                    .sorter()
+                    .and_then(|sorter| sorter.first_time())
+                    .filter(|_| version.instruction.follows.is_none()),
+            )
             .min();
         let mut marks = VersionMarks {
             step: version.step,
@@ -213,13 +214,13 @@ impl TaskOrder {
                 .max(source.complete.reached);
             marks.complete_ms = source.complete.reached.max(0);
             marks.journaled = input
-                .position
+                .read_position()
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
             if input.feed.is_waiting() {
                 marks.journaled = -1;
             }
-            (marks.epoch, marks.cursor) = (journal.epoch, journal.cursor);
+            (marks.epoch, marks.cursor) = (journal.epoch, journal.cursor_at(input.order.oldest_sorted_offset()));
         }
         marks
     }
@@ -234,11 +235,15 @@ impl Input {
         if let Some((ends, offsets)) = remains {
             self.leave_journal(ends, offsets);
         }
+        let holds_earlier_records = self.holds_records_until(*clock);
         let (Some(journal), InputOrder::Source(source)) = (&mut self.journal, &mut self.order) else {
             return Ok(false);
         };
-        let next_time = self.head_timestamp.map(|timestamp| source.observe_timestamp(timestamp));
-        let is_complete = source.complete.reached >= *clock || next_time > Some(*clock);
+        let next_time = match source.sorter {
+            Some(_) => Some(source.watermark()),
+            None => self.head_timestamp.map(|timestamp| source.observe_timestamp(timestamp)),
+        };
+        let is_complete = (source.complete.reached >= *clock || next_time > Some(*clock)) && !holds_earlier_records;
         // A follower stops where the live version did, even if a late record has arrived since.
         let decides = !journal.follows() && self.feed.is_live();
         if let Some(position) = self
@@ -251,16 +256,25 @@ impl Input {
         Ok(self.stop_if_sealed(step))
     }
 
+    fn holds_records_until(&self, clock: i64) -> bool {
+        let sorter = self.sorter();
+        sorter.is_some_and(|s| s.restored_position().is_some() || s.first_time().is_some_and(|time| time <= clock))
+    }
+
     fn stop_if_sealed(&mut self, step: &Step) -> bool {
+        let holds_earlier_records = matches!(step, Step::Drain { clock, .. } if self.holds_records_until(*clock));
         let (Step::Drain { id, clock, .. }, Some(journal), InputOrder::Source(source)) =
             (step, &self.journal, &mut self.order)
         else {
             return false;
         };
-        let stops = journal.cursor.sealed >= *id && source.until >= 0;
+        let is_sealed = journal.cursor.sealed >= *id && source.until >= 0;
+        if is_sealed {
+            source.complete.reached = source.complete.reached.max(*clock);
+        }
+        let stops = is_sealed && !holds_earlier_records;
         if stops {
             (source.until, source.sealed) = (-1, seal_promise(*id, *clock));
-            source.complete.reached = source.complete.reached.max(*clock);
         }
         stops
     }

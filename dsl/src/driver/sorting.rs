@@ -1,0 +1,87 @@
+//! Sorts the piped records of a topology with `Consumed::sort_within`.
+//!
+//! As in an application, the records of all sources wait until no sorted source can deliver an earlier one. Other
+//! sources are not waited for.
+use std::collections::BTreeMap;
+
+use super::queues::QueuedRecord;
+use crate::{
+    engine::{SourceIndex, TaskGraph},
+    topology::Topology,
+    window::whole_millis,
+};
+
+struct Source {
+    /// Zero if the source is not sorted.
+    bound_ms: i64,
+    /// Breaks ties between sources.
+    rank: Option<usize>,
+    newest_ms: i64,
+    /// No later record of a sorted source is processed before this time.
+    complete_ms: i64,
+    /// The wall-clock time of its last record.
+    active_ms: i64,
+}
+
+/// A record with its source and its extracted timestamp.
+type Held = (SourceIndex, QueuedRecord, i64);
+
+pub(super) struct Sorting {
+    sources: Vec<Source>,
+    /// By time, source rank and offset.
+    held: BTreeMap<(i64, Option<usize>, i64), Held>,
+}
+
+impl Sorting {
+    /// Returns `None` if no source is sorted.
+    pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph, wall_ms: i64) -> Option<Self> {
+        let plan = topology.order_plan();
+        let source = |topic| Source {
+            bound_ms: plan.sort_bound(topic).map_or(0, whole_millis),
+            rank: plan.sources.iter().position(|source| source == topic),
+            newest_ms: -1,
+            complete_ms: -1,
+            active_ms: wall_ms,
+        };
+        (!plan.sort_bounds.is_empty()).then(|| Self {
+            sources: graph.sources().iter().map(source).collect(),
+            held: BTreeMap::new(),
+        })
+    }
+
+    /// Returns the highest timestamp that was piped to a source, or -1.
+    pub(super) fn newest_ms(&self, source: SourceIndex) -> i64 {
+        self.sources[source.0 as usize].newest_ms
+    }
+
+    pub(super) fn hold(&mut self, index: SourceIndex, record: QueuedRecord, timestamp: i64, wall_ms: i64) {
+        let source = &mut self.sources[index.0 as usize];
+        (source.newest_ms, source.active_ms) = (source.newest_ms.max(timestamp), wall_ms);
+        source.complete_ms = source.complete_ms.max(source.newest_ms.saturating_sub(source.bound_ms));
+        let position = (timestamp.max(source.complete_ms), source.rank, record.offset);
+        self.held.insert(position, (index, record, timestamp));
+    }
+
+    /// Stops waiting for records up to `time` on the sources that have been idle for their bound at `wall_ms`.
+    pub(super) fn complete(&mut self, time: Option<i64>, wall_ms: i64) {
+        let newest = self.sources.iter().map(|source| source.newest_ms).max();
+        let time = time.or(newest).unwrap_or(-1);
+        for source in &mut self.sources {
+            if source.bound_ms > 0 && wall_ms >= source.active_ms.saturating_add(source.bound_ms) {
+                source.complete_ms = source.complete_ms.max(time);
+            }
+        }
+    }
+
+    /// Removes the next record that need not wait any longer.
+    pub(super) fn pop(&mut self) -> Option<Held> {
+        let first = self.held.first_entry()?;
+        let (time, rank, _) = *first.key();
+        // A source that was declared earlier can still deliver a record with the time of its own watermark.
+        let is_past = |source: &Source| {
+            let is_open = source.rank < rank && source.complete_ms == source.newest_ms.saturating_sub(source.bound_ms);
+            source.bound_ms == 0 || time < source.complete_ms || (time == source.complete_ms && !is_open)
+        };
+        (time < 0 || self.sources.iter().all(is_past)).then(|| first.remove())
+    }
+}

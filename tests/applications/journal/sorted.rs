@@ -1,0 +1,68 @@
+//! Versions whose source has `sort_within`.
+use super::*;
+
+/// Writes the time since the card's previous payment. The value of a payment is its time.
+fn gaps(bound_s: u64) -> Topology {
+    exact(|builder| {
+        let payments = builder.stream(Consumed::<String, i64>::from("payments").sort_within(seconds(bound_s)));
+        let gaps = payments.process_keyed("previous", |previous: &mut i64, event, out| {
+            if let KeyedEvent::Record(time) = event {
+                out.emit(time - std::mem::replace(previous, *time));
+            }
+        });
+        gaps.to("decisions");
+    })
+}
+
+#[tokio::test]
+async fn promotions_and_restarts_keep_the_order() {
+    let (site, first, rounds) = (Site::new(2), ago(DAY), std::cell::Cell::new(0));
+    // Each card pays every 100 ms, and each four payments arrive in reverse order.
+    let pay = || {
+        let round = rounds.replace(rounds.get() + 1);
+        let times = (1..=4).rev().map(|n| 100 * (4 * round + n));
+        site.write(
+            "payments",
+            times.flat_map(|time| CARDS.map(|card| (card, time, first + time))),
+        );
+    };
+    let traffic = async {
+        loop {
+            pay();
+            tokio::time::sleep(millis(50)).await;
+        }
+    };
+    let progress = async || {
+        let before = site.read("decisions").len();
+        site.until("there are results", || site.read("decisions").len() > before + 400)
+            .await;
+    };
+    let deployments = async {
+        let old = site.start(site.first(), gaps(3)).await;
+        progress().await;
+        let new = site.start(site.second(), gaps(2)).await;
+        progress().await;
+        site.close(new).await.unwrap();
+        let new = site.start(site.second(), gaps(2)).await;
+        site.promote("v2").await;
+        site.close(old).await.unwrap();
+        site.close(new).await.unwrap();
+        let (old, new) = (
+            site.start(site.first(), gaps(3)).await,
+            site.start(site.second(), gaps(2)).await,
+        );
+        progress().await;
+        site.promote("v1").await;
+        progress().await;
+        (old, new)
+    };
+    let (old, new) = tokio::select! {
+        () = traffic => unreachable!(),
+        apps = deployments => apps,
+    };
+    old.until_caught_up(TIMEOUT).await.unwrap();
+    for card in CARDS {
+        assert_eq!(site.values("decisions", card), vec![100; 4 * rounds.get() as usize]);
+    }
+    assert_eq!([old, new].map(|app| app.metrics().records_out_of_order), [0, 0]);
+}
