@@ -30,6 +30,7 @@ impl<'a> PipedRecord<'a> {
     }
 
     /// Passes the record to `f` as the consumer would deliver it at this offset.
+    #[inline(always)]
     pub(super) fn with_raw<T>(&self, offset: i64, f: impl FnOnce(RawRecord<'_>) -> T) -> T {
         f(RawRecord {
             topic: self.topic.map(|topic| &**topic),
