@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 use millstream::prelude::*;
 use millstream_bench::{
     digest::{Digest, Output},
-    input::{Data, HOUR},
+    input::{Data, HOUR, random},
     median_and_range,
     usage::Usage,
 };
@@ -15,22 +15,27 @@ use crate::{
     topologies::{Mode, Part},
 };
 
-const HEADER: &str =
-    "| Topology | `new()`, CPU µs (range) | `exact()`, CPU µs (range) | Ratio (range) |\n|---|---|---|---|";
-
 pub(crate) fn compare(harness: &mut Harness, parts: &[Part], options: &Options) -> Result<(), BoxError> {
-    let input = write_backlog(harness, options.records)?;
-    let mut table = vec![HEADER.to_owned()];
+    let input = write_backlog(harness, options)?;
+    let modes = if options.sorting {
+        [Mode::Exact, Mode::Sorted]
+    } else {
+        [Mode::New, Mode::Exact]
+    };
+    let [first, second] = modes.map(Mode::name);
+    let mut table = vec![format!(
+        "| Topology | `{first}`, CPU µs (range) | `{second}`, CPU µs (range) | Ratio (range) |\n|---|---|---|---|"
+    )];
     for &part in parts {
         let name = format!("{part:?}").to_lowercase();
         // This run also warms up the broker and the allocator.
-        let (_, expected) = measure(harness, part, Mode::New, &input, options.records)?;
+        let (_, expected) = measure(harness, part, modes[0], &input, options.records)?;
         let mut pairs = Vec::new();
         for number in 0..usize::from(options.pairs) {
             let mut pair = [0.0; 2];
             // Alternate which side is first, so that a drift in the machine's speed favours neither.
             for side in [number % 2, 1 - number % 2] {
-                let mode = [Mode::New, Mode::Exact][side];
+                let mode = modes[side];
                 let (cpu_us, digest) = measure(harness, part, mode, &input, options.records)?;
                 if digest != expected || digest.results == 0 {
                     return Err(
@@ -39,12 +44,12 @@ pub(crate) fn compare(harness: &mut Harness, parts: &[Part], options: &Options) 
                 }
                 pair[side] = cpu_us;
             }
-            let [new, exact] = pair;
+            let [before, after] = pair;
             println!(
-                "{name}: new() {new:.2} µs, exact() {exact:.2} µs, {} results",
+                "{name}: {first} {before:.2} µs, {second} {after:.2} µs, {} results",
                 expected.results
             );
-            pairs.push([new, exact, exact / new]);
+            pairs.push([before, after, after / before]);
         }
         let cells = [0, 1, 2].map(|column| median_and_range(pairs.iter().map(|pair| pair[column])));
         table.push(format!("| `{name}` | {} |", cells.join(" | ")));
@@ -53,7 +58,7 @@ pub(crate) fn compare(harness: &mut Harness, parts: &[Part], options: &Options) 
     Ok(())
 }
 
-pub(crate) fn write_backlog(harness: &mut Harness, records: u64) -> Result<String, BoxError> {
+pub(crate) fn write_backlog(harness: &mut Harness, options: &Options) -> Result<String, BoxError> {
     let topic = harness.create_topic("CreateTime")?;
     let properties = [
         ("compression.type", "lz4"),
@@ -64,8 +69,15 @@ pub(crate) fn write_backlog(harness: &mut Harness, records: u64) -> Result<Strin
     let cluster = KafkaCluster::connect(&harness.broker.bootstrap(), &properties)?;
     let mut writer = cluster.writer::<i64, Vec<u8>>(&topic, I64Serde, BytesSerde)?;
     // Even the largest backlog ends in the past.
-    for record in Data::Bids.generate(records, UNIX_EPOCH.elapsed()?.as_secs() * 1_000 - 2 * HOUR) {
+    let bids = Data::Bids.generate(options.records, UNIX_EPOCH.elapsed()?.as_secs() * 1_000 - 2 * HOUR);
+    for (n, record) in (0..).zip(bids) {
         let (auction, value, time) = record?;
+        let time = time
+            - if options.sorting && n % 3 == 0 {
+                random(n) % 3_500
+            } else {
+                0
+            };
         writer.send_at(harness.key_of(auction), value, time.cast_signed())?;
     }
     writer.flush()?;

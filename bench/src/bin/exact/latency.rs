@@ -28,7 +28,7 @@ type Case = (Mode, &'static str);
 
 const UNORDERED: Case = (Mode::New, "CreateTime");
 const BROKER_TIME: Case = (Mode::Exact, "LogAppendTime");
-const CASES: [Case; 3] = [UNORDERED, (Mode::Exact, "CreateTime"), BROKER_TIME];
+const ORDERED: Case = (Mode::Exact, "CreateTime");
 
 struct Load {
     /// Send times, keys and values. The `date_time` of a bid is its index, which identifies its copy.
@@ -62,7 +62,11 @@ pub(crate) fn compare(harness: &mut Harness, options: &Options) -> Result<(), Bo
 
 fn compare_cases(harness: &mut Harness, commits: Commits, rate: u32, options: &Options) -> Result<(), BoxError> {
     let load = Load::new(harness, rate, options.seconds)?;
-    let mut cases = CASES.map(|case| (case, Samples::default()));
+    let cases = match options.sorting {
+        true => &[ORDERED, (Mode::Sorted, "CreateTime")][..],
+        false => &[UNORDERED, ORDERED, BROKER_TIME],
+    };
+    let mut cases = Vec::from_iter(cases.iter().map(|case| (*case, Samples::default())));
     for _ in 0..options.runs {
         // The baseline runs last, so that a broker that is still warming up does not lower the ratios.
         for (case, samples) in cases.iter_mut().rev() {
@@ -75,12 +79,12 @@ fn compare_cases(harness: &mut Harness, commits: Commits, rate: u32, options: &O
     };
     let mut baseline = None;
     for ((mode, timestamps), samples) in cases {
-        let (builder, count) = (format!("{mode:?}").to_lowercase(), samples.latencies.len());
+        let (builder, count) = (mode.name(), samples.latencies.len());
         let times = percentiles(samples.latencies, [50, 99, 100]).ok_or("no record was measured; raise --seconds")?;
         let [p50, p99, max] = times.map(|seconds| seconds * 1e3);
         let ratio = p50 / *baseline.get_or_insert(p50);
         println!(
-            "| {commits} | {rate} | `{builder}()` | `{timestamps}` | {count} | {p50:.1} | {p99:.1} | {max:.0} | \
+            "| {commits} | {rate} | `{builder}` | `{timestamps}` | {count} | {p50:.1} | {p99:.1} | {max:.0} | \
              {ratio:.2} | {} |",
             samples.out_of_order
         );

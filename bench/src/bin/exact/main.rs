@@ -21,6 +21,9 @@ struct Options {
     /// Measure a journal, a follower and a promotion instead.
     #[arg(long)]
     versions: bool,
+    /// Compare `exact()` with and without `sort_within` instead. A third of the backlog is up to 3.5 s out of order.
+    #[arg(long, conflicts_with = "versions")]
+    sorting: bool,
     /// How many of the 12 input partitions get no records.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(i32).range(0..i64::from(PARTITIONS)))]
     quiet_partitions: i32,

@@ -1,4 +1,4 @@
-//! The measured topologies. Only the constructor of the builder differs between the two sides.
+//! The measured topologies. Only the builder or the sorting of the source differs between the two sides.
 use millstream::prelude::*;
 use millstream_bench::bids::{Price, Statistics};
 use nexmark::event::Bid;
@@ -19,17 +19,33 @@ pub(crate) enum Part {
 pub(crate) enum Mode {
     New,
     Exact,
+    /// `exact()` with `sort_within(seconds(5))`.
+    Sorted,
+}
+
+impl Mode {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::New => "new()",
+            Self::Exact => "exact()",
+            Self::Sorted => "sort_within",
+        }
+    }
 }
 
 pub(crate) fn build(part: Part, mode: Mode, input: &str, output: &str) -> Result<Topology, BuildError> {
     let builder = match mode {
         Mode::New => StreamsBuilder::new(),
-        Mode::Exact => StreamsBuilder::exact(),
+        Mode::Exact | Mode::Sorted => StreamsBuilder::exact(),
     };
     builder.default_serde::<Bid>(json());
     builder.default_serde::<Price>(json());
     builder.default_serde::<Statistics>(json());
-    let bids = builder.stream(Consumed::<i64, Bid>::topic(input).with(I64Serde, json::<Bid>()));
+    let source = Consumed::<i64, Bid>::topic(input).with(I64Serde, json::<Bid>());
+    let bids = builder.stream(match mode {
+        Mode::Sorted => source.sort_within(seconds(5)),
+        Mode::New | Mode::Exact => source,
+    });
     let bidder = |_: &i64, bid: &Bid| bid.bidder as i64;
     let add = |_: &i64, bid: &Bid, statistics: Statistics| statistics.with(bid);
     match part {
@@ -67,7 +83,7 @@ mod tests {
             (Part::Latency, &[0, 0]),
         ];
         for (part, expected) in stores_by_subtopology {
-            for mode in [Mode::New, Mode::Exact] {
+            for mode in [Mode::New, Mode::Exact, Mode::Sorted] {
                 let topology = build(part, mode, "in", "out").unwrap();
                 let stores = Vec::from_iter(topology.subtopologies().iter().map(|each| each.stores.len()));
                 assert_eq!(stores, expected, "{part:?}, {mode:?}");

@@ -70,7 +70,7 @@ fn round(
 }
 
 pub(crate) fn backlogs(harness: &mut Harness, parts: &[Part], options: &Options) -> Result<(), BoxError> {
-    let input = write_backlog(harness, options.records)?;
+    let input = write_backlog(harness, options)?;
     println!(
         "| Topology | CPU µs (range) | With a journal | Ratio | Relative rate of a follower |\n|---|---|---|---|---|"
     );
