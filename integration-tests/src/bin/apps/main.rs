@@ -1,5 +1,6 @@
 //! Applications that the extended tests start as processes. They share a program, so that it is linked only once.
 mod cards;
+mod phones;
 mod requests;
 mod supervised;
 mod warm_start;
@@ -11,6 +12,7 @@ use millstream_examples::log::log_to_terminal;
 #[derive(Parser)]
 enum App {
     Cards(cards::Arguments),
+    Phones(phones::Arguments),
     Requests(requests::Arguments),
     Supervised(supervised::Arguments),
     WarmStart(warm_start::Arguments),
@@ -21,6 +23,7 @@ async fn main() -> Result<(), BoxError> {
     log_to_terminal();
     match App::parse() {
         App::Cards(arguments) => cards::run(arguments).await,
+        App::Phones(arguments) => phones::run(arguments).await,
         App::Requests(arguments) => requests::run(arguments).await,
         App::Supervised(arguments) => supervised::run(arguments).await,
         App::WarmStart(arguments) => warm_start::run(arguments).await,

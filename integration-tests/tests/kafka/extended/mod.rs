@@ -4,6 +4,7 @@ mod broker_limits;
 mod broker_time;
 mod chaos_smoke;
 mod cluster_events;
+mod disorder;
 mod kerberos;
 mod kubernetes;
 mod large_state;
