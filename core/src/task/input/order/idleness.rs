@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::clock::millis;
 
-/// The records within the bound of a sorted partition keep it active for this many waits, even if its time stands still.
+/// The records within the bound of a sorted partition keep it active for this many waits, even if its time stalls.
 const WAITS_WITHOUT_ADVANCE: u32 = 10;
 
 /// How the end offsets of the current horizons were found.
@@ -34,7 +34,7 @@ pub(super) struct Activity {
     /// Whether a sorted partition has had a record within its bound since the last check.
     pub(super) has_timely_record: bool,
     pub(super) is_active: bool,
-    /// How long the partition's time stood still when it was last taken for idle.
+    /// How long the partition's time had stalled when it was last taken for idle.
     pub(super) pause: Duration,
 }
 
