@@ -60,7 +60,8 @@ pub use prost;
 #[cfg(feature = "avro")]
 pub use avro::Avro;
 pub use connect::{
-    Change, ChangeSource, ConnectJson, DebeziumSerde, DebeziumTable, DebeziumTables, Operation, connect_json, debezium,
+    Change, ChangeSource, ConnectJson, DebeziumSerde, DebeziumTable, DebeziumTables, DebeziumUpdate, Operation,
+    connect_json, debezium,
 };
 pub use json::Json;
 #[cfg(feature = "protobuf")]

@@ -17,6 +17,12 @@ pub(crate) struct InputRepartition<K, V> {
 }
 
 impl<K, V> Consumed<K, V> {
+    /// Removes [`repartition`](Self::repartition) for a caller that adds its own topic. Returns whether it was set.
+    #[doc(hidden)]
+    pub fn take_repartition(&mut self) -> bool {
+        std::mem::take(&mut self.repartitions)
+    }
+
     /// Returns the topic to add after the node `source`, which forwards records with these serdes.
     pub(crate) fn input_repartition<K2, V2>(
         &self,

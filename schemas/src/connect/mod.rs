@@ -21,6 +21,7 @@ use crate::value::{Datum, Mismatch};
 pub use debezium::{Change, ChangeSource, DebeziumSerde, Operation, debezium};
 use payload::PayloadReader;
 pub use table::{DebeziumTable, DebeziumTables};
+pub use table_source::DebeziumUpdate;
 use written::Envelope;
 #[cfg(feature = "avro")]
 pub(crate) use {payload::Payload, types::Type};

@@ -1,5 +1,8 @@
 //! Builds a `KTable` from the Debezium change events of a database table.
-use std::sync::Arc;
+use std::{
+    ops::RangeInclusive,
+    sync::{Arc, Once},
+};
 
 use millstream::dsl::serde::{IntoSerde, SerdeError, SharedSerde};
 use millstream::prelude::*;
@@ -8,10 +11,16 @@ use serde_json::Value;
 
 use super::Operation;
 use super::payload::{Payload, PayloadReader};
-use super::table_source::{Layout, RepartitionSerde, RowSerde, SourceSerde, Update};
+use super::table_source::{DebeziumUpdate, Layout, RepartitionSerde, RowSerde, SourceSerde};
 use super::types::{Type, declared};
 use super::unchanged::KeepUnchanged;
 use crate::registry::RegistryError;
+
+/// How far a local time east of Greenwich is ahead of its Kafka timestamp. An exact topology accepts up to a minute.
+const LOCAL_TIME_AHEAD_MS: RangeInclusive<i64> = 60_001..=14 * 3_600_000 + 60_000;
+
+type Source<K, R> = Consumed<Option<K>, DebeziumUpdate<R>>;
+type SourceChange<K, R> = Box<dyn FnOnce(Source<K, R>) -> Source<K, R> + Send + Sync>;
 
 /// Reads database tables from Debezium's topics.
 pub trait DebeziumTables {
@@ -61,6 +70,9 @@ impl DebeziumTables for StreamsBuilder {
 /// A change without a key is an error. The table keeps its rows after a `TRUNCATE`. An exact topology passes that event
 /// to the deserialization handler, and any other logs a warning.
 ///
+/// Some versions of Debezium write local time into `source.ts_ms`. If that time is between a minute and 14 hours ahead of the Kafka
+/// timestamp, an exact topology therefore uses the Kafka timestamp, and logs a warning.
+///
 /// ```
 /// use millstream::prelude::*;
 /// use millstream_schemas::DebeziumTable;
@@ -78,6 +90,8 @@ pub struct DebeziumTable<K, R> {
     name: Option<String>,
     keys: SharedSerde<K>,
     materialized: Materialized<K, R>,
+    /// They are applied last, because other options decide the serdes and the timestamps.
+    source_changes: Vec<SourceChange<K, R>>,
     layout: Layout,
     avro: Option<SharedSerde<Payload>>,
     repartitions: bool,
@@ -96,6 +110,7 @@ where
             name: None,
             materialized: Materialized::new().with(keys.clone(), RowSerde),
             keys,
+            source_changes: Vec::new(),
             layout: Layout {
                 flattened: false,
                 keep_unchanged: false,
@@ -120,6 +135,30 @@ where
     /// Changes the options of the store, for example its value serde, which is JSON by default.
     pub fn materialized(mut self, change: impl FnOnce(Materialized<K, R>) -> Materialized<K, R>) -> Self {
         self.materialized = change(self.materialized);
+        self
+    }
+
+    /// Changes the options of the source, such as its error handler, `max_ahead` or event time. The table sets the serdes,
+    /// and `Consumed::repartition` means [`repartition`](Self::repartition).
+    ///
+    /// ```
+    /// use millstream::prelude::*;
+    /// use millstream_schemas::DebeziumTable;
+    /// let builder = StreamsBuilder::exact();
+    /// let _people: KTable<i64, serde_json::Value> = DebeziumTable::new("pg.public.people", I64Serde)
+    ///     .consumed(|source| source.timestamps(TimestampExtractor::Record).on_error(LogAndContinue).dead_letters("bad"))
+    ///     .build(&builder);
+    /// builder.build()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn consumed(
+        mut self,
+        change: impl FnOnce(Consumed<Option<K>, DebeziumUpdate<R>>) -> Consumed<Option<K>, DebeziumUpdate<R>>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        self.source_changes.push(Box::new(change));
         self
     }
 
@@ -181,9 +220,9 @@ where
     #[track_caller]
     pub fn build(mut self, builder: &StreamsBuilder) -> KTable<K, R> {
         self.layout.rejects_truncation = builder.is_exact();
-        let (mut source, topic) = (builder.stream(self.consumed()), self.topic.clone());
+        let (mut source, topic) = (builder.stream(self.source(builder.is_exact())), self.topic.clone());
         if !self.layout.keep_unchanged {
-            let rows = source.try_flat_map(move |key: &Option<K>, update: &Update<R>| {
+            let rows = source.try_flat_map(move |key: &Option<K>, update: &DebeziumUpdate<R>| {
                 primary_key(&topic, key.as_ref(), update).map(|key| key.map(|key| (key, update.row.clone())))
             });
             return rows.to_table_opt_with(self.materialized);
@@ -208,9 +247,13 @@ where
     }
 
     #[track_caller]
-    fn repartitioned(&self, source: &KStream<Option<K>, Update<R>>, name: &str) -> KStream<Option<K>, Update<R>> {
+    fn repartitioned(
+        &self,
+        source: &KStream<Option<K>, DebeziumUpdate<R>>,
+        name: &str,
+    ) -> KStream<Option<K>, DebeziumUpdate<R>> {
         let topic = self.topic.clone();
-        let events = source.try_flat_map(move |key: &Option<K>, update: &Update<R>| {
+        let events = source.try_flat_map(move |key: &Option<K>, update: &DebeziumUpdate<R>| {
             primary_key(&topic, key.as_ref(), update).map(|key| key.map(|key| (Some(key), update.clone())))
         });
         let (keys, values) = (
@@ -231,25 +274,58 @@ where
         }
     }
 
-    fn consumed(&self) -> Consumed<Option<K>, Update<R>> {
-        let (keys, values) = (self.serde(Layout::key::<K>), self.serde(Layout::update::<R>));
-        let consumed = match self.repartitions && self.layout.keep_unchanged {
-            true => Consumed::topic(&*self.topic).with(keys, RepartitionSerde(values)),
-            false => Consumed::topic(&*self.topic).with(keys, values),
-        };
-        if self.layout.flattened {
-            return consumed;
+    fn source(&mut self, is_exact: bool) -> Source<K, R> {
+        let mut source = Consumed::topic(&*self.topic);
+        if !self.layout.flattened {
+            source = source.timestamps(database_time(self.topic.clone(), is_exact));
         }
-        // A tombstone has no database time. Use the partition time for it, because its Kafka timestamp comes from the
-        // connector's clock. Tombstones cannot be ignored, because compaction may have removed the delete event.
-        consumed.timestamps(TimestampExtractor::<_, Update<R>>::custom(|record| {
-            record.value.database_time.unwrap_or(record.partition_time.max(0))
-        }))
+        source = self
+            .source_changes
+            .drain(..)
+            .fold(source, |source, change| change(source));
+        // The keys of the source cannot be written again, so the table repartitions by primary key instead.
+        self.repartitions |= source.take_repartition();
+        let (keys, values) = (self.serde(Layout::key::<K>), self.serde(Layout::update::<R>));
+        match self.repartitions && self.layout.keep_unchanged {
+            true => source.with(keys, RepartitionSerde(values)),
+            false => source.with(keys, values),
+        }
     }
 }
 
+fn database_time<K: 'static, R: 'static>(
+    topic: String,
+    corrects_local_time: bool,
+) -> TimestampExtractor<K, DebeziumUpdate<R>> {
+    let warning = Once::new();
+    TimestampExtractor::<K, DebeziumUpdate<R>>::custom(move |record| {
+        // A tombstone has no database time. Use the partition time for it, because its Kafka timestamp comes from the
+        // connector's clock. Tombstones cannot be ignored, because compaction may have removed the delete event.
+        let Some(time) = record.value.database_time else {
+            return record.partition_time.max(0);
+        };
+        let ahead_ms = time.saturating_sub(record.timestamp);
+        if !(corrects_local_time && record.timestamp > 0 && LOCAL_TIME_AHEAD_MS.contains(&ahead_ms)) {
+            return time;
+        }
+        warning.call_once(|| {
+            tracing::warn!(
+                topic,
+                ahead_ms,
+                "database times are ahead of their Kafka timestamps, which are used instead; correct the time zone of the \
+                 connector or the database's clock, or choose the event time with DebeziumTable::consumed"
+            );
+        });
+        record.timestamp
+    })
+}
+
 /// Returns the key of a change event, or `None` for a table truncation. Any other event without a key is an error.
-pub(super) fn primary_key<K: Clone, R>(topic: &str, key: Option<&K>, update: &Update<R>) -> Result<Option<K>, String> {
+pub(super) fn primary_key<K: Clone, R>(
+    topic: &str,
+    key: Option<&K>,
+    update: &DebeziumUpdate<R>,
+) -> Result<Option<K>, String> {
     if update.op == Some(Operation::Truncate) {
         tracing::warn!(topic, "the database table was truncated; the KTable keeps its rows");
         return Ok(None);

@@ -13,9 +13,10 @@ use super::unchanged::has_placeholder;
 use super::{Operation, read_error, write_plain};
 use crate::value::Mismatch;
 
-/// A deserialized value of the source topic. It is a deletion if both `row` and `columns` are `None`.
+/// A value of the source topic of a [`DebeziumTable`](super::DebeziumTable), as the options of its `Consumed` see it.
+// It is a deletion if both `row` and `columns` are `None`.
 #[derive(Clone)]
-pub(super) struct Update<R> {
+pub struct DebeziumUpdate<R> {
     /// `None` for a tombstone or a flattened row.
     pub(super) op: Option<Operation>,
     pub(super) database_time: Option<i64>,
@@ -26,7 +27,7 @@ pub(super) struct Update<R> {
     bytes: Option<Arc<[u8]>>,
 }
 
-impl<R> Update<R> {
+impl<R> DebeziumUpdate<R> {
     const TOMBSTONE: Self = Self {
         op: None,
         database_time: None,
@@ -34,6 +35,16 @@ impl<R> Update<R> {
         columns: None,
         bytes: None,
     };
+
+    /// Returns the new row, or `None` for a deletion or an update that omits unchanged columns.
+    pub fn row(&self) -> Option<&R> {
+        self.row.as_ref()
+    }
+
+    /// Returns `source.ts_ms` in milliseconds since the epoch, or `None` for a tombstone or a flattened row.
+    pub fn database_time(&self) -> Option<i64> {
+        self.database_time
+    }
 }
 
 /// A row that is not deserialized yet.
@@ -74,8 +85,8 @@ impl Layout {
             .transpose()
     }
 
-    pub(super) fn update<R: DeserializeOwned>(&self, payload: &Payload) -> Result<Update<R>, SerdeError> {
-        let (mut update, value) = (Update::TOMBSTONE, payload.column());
+    pub(super) fn update<R: DeserializeOwned>(&self, payload: &Payload) -> Result<DebeziumUpdate<R>, SerdeError> {
+        let (mut update, value) = (DebeziumUpdate::TOMBSTONE, payload.column());
         let row = if value.is_null() {
             None
         } else if self.flattened {
@@ -135,14 +146,14 @@ impl<T> Serde<T> for SourceSerde<T> {
 }
 
 /// Writes a change event as it was read, so that it can pass through a repartition topic.
-pub(super) struct RepartitionSerde<R>(pub(super) SourceSerde<Update<R>>);
+pub(super) struct RepartitionSerde<R>(pub(super) SourceSerde<DebeziumUpdate<R>>);
 
-impl<R> Serde<Update<R>> for RepartitionSerde<R> {
-    fn serialize(&self, update: &Update<R>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+impl<R> Serde<DebeziumUpdate<R>> for RepartitionSerde<R> {
+    fn serialize(&self, update: &DebeziumUpdate<R>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         out.extend_from_slice(update.bytes.as_deref().unwrap_or_default());
         Ok(())
     }
-    fn deserialize(&self, bytes: &[u8]) -> Result<Update<R>, SerdeError> {
+    fn deserialize(&self, bytes: &[u8]) -> Result<DebeziumUpdate<R>, SerdeError> {
         let mut update = self.0.deserialize(bytes)?;
         update.bytes = Some(bytes.into());
         Ok(update)
@@ -151,7 +162,7 @@ impl<R> Serde<Update<R>> for RepartitionSerde<R> {
         &self,
         bytes: &[u8],
         context: &SerdeContext<'_>,
-        value: &mut Option<Update<R>>,
+        value: &mut Option<DebeziumUpdate<R>>,
     ) -> Result<(), SerdeError> {
         self.0.deserialize_at(bytes, context, value)?;
         if let Some(update) = value {
@@ -159,10 +170,10 @@ impl<R> Serde<Update<R>> for RepartitionSerde<R> {
         }
         Ok(())
     }
-    fn is_null(&self, update: &Update<R>) -> bool {
+    fn is_null(&self, update: &DebeziumUpdate<R>) -> bool {
         update.bytes.is_none()
     }
-    fn null(&self) -> Option<Update<R>> {
+    fn null(&self) -> Option<DebeziumUpdate<R>> {
         self.0.null()
     }
 }

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::raw::{entries, object};
 use super::table::primary_key;
-use super::table_source::Update;
+use super::table_source::DebeziumUpdate;
 use super::{Operation, read_error};
 use crate::value::{Mismatch, Result};
 
@@ -61,13 +61,13 @@ pub(super) struct KeepUnchanged {
     pub(super) topic: String,
 }
 
-impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option<K>, Update<R>, K, Option<R>>
+impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option<K>, DebeziumUpdate<R>, K, Option<R>>
     for KeepUnchanged
 {
     fn process(
         &mut self,
         context: &ProcessorContext<'_, K, Option<R>>,
-        record: Record<'_, Option<K>, Update<R>>,
+        record: Record<'_, Option<K>, DebeziumUpdate<R>>,
     ) -> std::result::Result<(), BoxError> {
         let Some(key) = primary_key(&self.topic, record.key.as_ref(), record.value)? else {
             return Ok(());

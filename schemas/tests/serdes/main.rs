@@ -7,6 +7,7 @@ mod changed;
 mod connect;
 mod connect_columns;
 mod connect_written;
+mod debezium_source;
 mod debezium_tables;
 mod keys;
 mod protobuf_enum;
