@@ -116,8 +116,8 @@ fn advice(cause: Cause, config: &StreamsConfig, topology: &Topology) -> String {
             "lower that producer's commit interval, or its transaction.timeout.ms in case it crashes".into()
         }
         Cause::Order if topology.event_time().may_use_broker_time() => {
-            "an idle partition is awaited for EventTime::max_delay (1s, or 20ms if the source topics have \
-             message.timestamp.type=LogAppendTime), and a task until it runs and commits"
+            "an idle partition is awaited for EventTime::max_delay (1s, or 20ms on Apache Kafka if the source topics have \
+             message.timestamp.type=LogAppendTime and compression.type=producer), and a task until it runs and commits"
                 .into()
         }
         Cause::Order => format!(

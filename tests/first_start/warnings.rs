@@ -175,3 +175,37 @@ fn lookup_that_misses_a_row_only_for_its_lead_time_gets_a_warning() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_says_once_why_broker_timestamps_do_not_shorten_the_wait() {
+    if rerun_in_child_process(
+        "warnings::the_log_says_once_why_broker_timestamps_do_not_shorten_the_wait",
+        1,
+    ) {
+        return;
+    }
+    log::start_capture();
+    let env = support::site::TestEnv::new(&["in", "out"], 2);
+    for (name, value) in [
+        ("message.timestamp.type", "LogAppendTime"),
+        ("compression.type", "gzip"),
+    ] {
+        support::set_topic_config(&env.cluster, "in", name, value);
+    }
+    let builder = StreamsBuilder::exact();
+    builder
+        .stream::<String, i64>("in")
+        .select_key(|_, n| n.to_string())
+        .to("out");
+    let app = env.start(env.app(), builder.build().unwrap()).await;
+    for n in 1..=2 {
+        env.write("in", [("ann", 1, 0)]);
+        env.until("the result arrives", || env.read("out").len() == n).await;
+    }
+    env.close(app).await.unwrap();
+    let lines = lines_with("max_delay is");
+    assert!(
+        lines.len() == 1 && lines[0].contains("1s") && lines[0].contains("compression.type=producer"),
+        "{lines:#?}"
+    );
+}

@@ -26,7 +26,16 @@ impl Admin for MemoryAdmin {
 
     fn topic_setting(&mut self, topics: &[String], name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
         self.request(|broker| {
-            let setting = |topic: &String| broker.topics.get(topic)?.config.raw.get(name).cloned();
+            // With these defaults of Apache Kafka, an application relies on `LogAppendTime` as it would there.
+            let default = match name {
+                "compression.type" => Some("producer"),
+                "index.interval.bytes" => Some("4096"),
+                _ => None,
+            };
+            let setting = |topic: &String| {
+                let own = broker.topics.get(topic)?.config.raw.get(name);
+                own.map(String::as_str).or(default).map(str::to_owned)
+            };
             Ok(topics.iter().map(setting).collect())
         })
     }

@@ -196,19 +196,20 @@ impl EventTime {
     /// therefore wait this long. Requires [`ordered`](Self::ordered).
     ///
     /// Default: 1 s. In an exact topology it is 20 ms if the brokers set all event times: every source topic has
-    /// `message.timestamp.type=LogAppendTime`, and no source has an `event_time`.
+    /// `message.timestamp.type=LogAppendTime` and `compression.type=producer`, no source has an `event_time`, and the
+    /// brokers are Apache Kafka.
     ///
     /// In strict order, a record waits until every other source partition has a later one. If a partition is idle, the
     /// record waits for `max_delay` plus a few commits.
     ///
     /// With broker timestamps:
     ///
-    /// - The 20 ms cover the skew between the brokers' clocks. If `millstream_out_of_order_records_total` rises, set a
-    ///   longer `max_delay`.
+    /// - The 20 ms cover the skew between the brokers' clocks, and the time that a broker takes to append a batch. If
+    ///   `millstream_out_of_order_records_total` rises, set a longer `max_delay`.
     /// - A slow follower delays results, but does not reorder them: tasks wait for the leaders' log end offsets.
     /// - An instance requests those offsets when a new timestamp has arrived, at most every 10 ms. An idle application
     ///   sends no further requests.
-    /// - The setting is read once a minute while records arrive, which needs `DESCRIBE_CONFIGS`. Without that ACL, the
+    /// - The settings are read once a minute while records arrive, which needs `DESCRIBE_CONFIGS`. Without that ACL, the
     ///   default stays 1 s.
     /// - An instance with no task after a repartition learns of new timestamps from the committed offsets, up to 300 ms
     ///   later.

@@ -1,11 +1,20 @@
 //! The wait of strict order, with timestamps from the brokers and from the producers.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use millstream::{cluster::memory::RequestKind, prelude::*};
+use millstream::{
+    cluster::{
+        Admin, Cluster, Consumer, ConsumerConfig, GroupClient, Isolation, Producer, ProducerConfig, Result, TopicInfo,
+        TopicPartition, Waker, memory::RequestKind,
+    },
+    prelude::*,
+};
 
 use crate::support::{
-    RawWriter, set_topic_config,
+    RawWriter, running_app, set_topic_config,
     site::{TestEnv, now_ms},
     wait_for_requests,
 };
@@ -42,6 +51,13 @@ async fn round_trip(env: &TestEnv, partition: i32, time: i64) -> Duration {
     start.elapsed()
 }
 
+async fn expect_usual_delay(env: &TestEnv, app: KafkaStreams) {
+    for _ in 0..2 {
+        assert!(round_trip(env, 0, now_ms()).await >= millis(990));
+    }
+    env.close(app).await.unwrap();
+}
+
 /// Returns the administrative requests and commits of an idle application, during ten lookups of its committed offsets.
 async fn idle_requests(env: &TestEnv) -> u64 {
     wait_for_requests(&env.cluster, RequestKind::FetchOffsets, 3).await;
@@ -72,10 +88,7 @@ async fn other_timestamps_and_other_builders_keep_the_usual_delay() {
     let source = || Consumed::<String, i64>::topic("in");
     let check = async |timestamp_type, topology| {
         let (env, app) = start(timestamp_type, topology).await;
-        for _ in 0..2 {
-            assert!(round_trip(&env, 0, now_ms()).await >= millis(990));
-        }
-        env.close(app).await.unwrap();
+        expect_usual_delay(&env, app).await;
     };
     tokio::join!(
         check("CreateTime", topology(StreamsBuilder::exact(), source())),
@@ -96,4 +109,108 @@ async fn records_that_break_a_promise_are_counted() {
     }
     assert_eq!(app.metrics().records_out_of_order, 2);
     env.close(app).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_that_recompress_keep_the_usual_delay() {
+    let check = async |codec| {
+        let (env, app) = start(
+            "LogAppendTime",
+            topology(StreamsBuilder::exact(), Consumed::topic("in")),
+        )
+        .await;
+        set_topic_config(&env.cluster, "in", "compression.type", codec);
+        expect_usual_delay(&env, app).await;
+    };
+    tokio::join!(check("gzip"), check("uncompressed"));
+}
+
+/// The in-process cluster, or its admin client, under another cluster ID and optionally without a setting.
+#[derive(Clone)]
+struct OtherProduct<T> {
+    inner: T,
+    id: &'static str,
+    unknown_setting: &'static str,
+}
+
+impl Cluster for OtherProduct<MemoryCluster> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        self.inner.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        self.inner.producer(config, waker)
+    }
+    fn group(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        self.inner.group(client, group, waker)
+    }
+    fn admin(&self, client: &str) -> Result<Box<dyn Admin>> {
+        let (inner, id, unknown_setting) = (self.inner.admin(client)?, self.id, self.unknown_setting);
+        Ok(Box::new(OtherProduct {
+            inner,
+            id,
+            unknown_setting,
+        }))
+    }
+}
+
+impl Admin for OtherProduct<Box<dyn Admin>> {
+    fn cluster_id(&mut self, _: Duration) -> Result<Option<String>> {
+        Ok(Some(self.id.to_owned()))
+    }
+    fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>> {
+        let values = self.inner.topic_setting(topics, name, timeout)?.into_iter();
+        Ok(values
+            .map(|value| value.filter(|_| name != self.unknown_setting))
+            .collect())
+    }
+    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
+        self.inner.partition_counts(topics, timeout)
+    }
+    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
+        self.inner.create_topics(topics, timeout)
+    }
+    fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
+        self.inner.delete_topics(topics, timeout)
+    }
+    fn offsets(&mut self, of: &[TopicPartition], isolation: Isolation, timeout: Duration) -> Result<Vec<(i64, i64)>> {
+        self.inner.offsets(of, isolation, timeout)
+    }
+    fn offsets_since(&mut self, of: &[TopicPartition], ms: i64, timeout: Duration) -> Result<Vec<Option<i64>>> {
+        self.inner.offsets_since(of, ms, timeout)
+    }
+    fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
+        self.inner.delete_records(below, timeout)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_apache_kafka_gets_the_short_delay() {
+    const KAFKA_ID: &str = "bWlsbHN0cmVhbS10ZXN0IQ";
+    let start = async |id, unknown_setting| {
+        let mut env = TestEnv::new(&["in", "out"], 4);
+        env.deadline += minutes(1);
+        set_topic_config(&env.cluster, "in", "message.timestamp.type", "LogAppendTime");
+        let cluster = OtherProduct {
+            inner: env.cluster.clone(),
+            id,
+            unknown_setting,
+        };
+        let topology = topology(StreamsBuilder::exact(), Consumed::topic("in"));
+        let app = running_app(env.app().commit_when_idle(true), &cluster, topology).await;
+        (env, app)
+    };
+    let other = async |id, unknown_setting| {
+        let (env, app) = start(id, unknown_setting).await;
+        expect_usual_delay(&env, app).await;
+    };
+    let kafka = async {
+        let (env, app) = start(KAFKA_ID, "").await;
+        while round_trip(&env, 0, now_ms()).await >= millis(900) {}
+        env.close(app).await.unwrap();
+    };
+    tokio::join!(
+        kafka,
+        other("redpanda.5f0c1c52-8a5e-4d5b-9c53-3a1f0d0b7e11", ""),
+        other(KAFKA_ID, "index.interval.bytes"),
+    );
 }
