@@ -112,9 +112,14 @@ impl<W: WindowOperator> TimedOperator for W {
 }
 
 /// Describes an aggregation whose rows close `span_ms` after their time.
-pub(crate) fn declare(store: &Arc<str>, span: Span, emission: Emission) -> Operator {
+pub(crate) fn declare(store: &Arc<str>, span: Span, grace_ms: i64, emission: Emission) -> Operator {
     let (store, holds) = (store.clone(), emission.strategy == EmitStrategy::OnWindowClose);
-    Operator::windowed(Timing { store, span, holds })
+    Operator::windowed(Timing {
+        store,
+        span,
+        grace_ms,
+        holds,
+    })
 }
 
 /// Windows of varying length without gaps or overlap. Each closes by its own end.

@@ -63,6 +63,7 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
         Timing {
             store: self.store.clone(),
             span: Span::Fixed(self.grace_ms),
+            grace_ms: self.grace_ms,
             holds: true,
         }
     }

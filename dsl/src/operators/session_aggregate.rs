@@ -2,7 +2,7 @@
 //!
 //! A record merges all sessions within the inactivity gap: each is deleted, and their union is stored. A record is
 //! dropped and counted if its key is null or its session has closed. A result has the session's end as its timestamp,
-//! and no headers.
+//! and no headers. In an exact topology, a record is also late if it could belong to a session that has closed.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, SessionStore, WindowList};
@@ -72,7 +72,7 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
         has_inclusive_end: true,
     };
     (
-        declare(&plan.store, span, emission),
+        declare(&plan.store, span, windows.grace_ms, emission),
         factory(move |scope| {
             let late = scope.take_late();
             let (store, output) = plan.open_session(scope, emission.send_old)?;
@@ -132,13 +132,19 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             record.timestamp.saturating_add(self.windows.gap_ms),
         );
         // Kafka Streams lets a record extend a closed session as long as the store still has that session. Its records
-        // are then counted in two final results. If `is_strict`, closed sessions are left out of the search.
+        // are then counted in two final results. If `is_strict`, closed sessions are left out of the search. An exact
+        // topology needs to find them, because they make the record late.
         let is_strict = self.late.is_some()
             || clock.is_ahead()
             || cx.time.has_event_time_settings.get()
             || cx.time.interrupted.get();
         let is_strict = is_strict || self.closed.grace.is_ahead(clock.now());
-        let from = if is_strict { from.max(close_time) } else { from };
+        let is_exact = cx.exact_rules.is_exact;
+        let from = if is_strict && !is_exact {
+            from.max(close_time)
+        } else {
+            from
+        };
         self.store
             .find_into(key, from, to, found)
             .map_err(|e| faults::store(&self.node, e))?;
@@ -150,15 +156,24 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             start: all.start.min(row.session().0),
             end: all.end.max(row.session().1),
         });
+        let meets_closed = is_exact && self.may_meet_closed_session(record.timestamp, found, close_time);
+        // With the default retention, a session expires one millisecond before it closes.
+        let open_from = || close_time.max(self.store.readable_from(clock.now())).min(clock.now());
         match &self.late {
-            // With the default retention, a session expires one millisecond before it closes.
-            Some(late) if session.end < close_time.max(self.store.readable_from(clock.now())).min(clock.now()) => {
-                late.forward(cx, *record)?;
-            }
-            _ if session.end < close_time => cx.drop_record(&self.node, DropReason::Late),
+            Some(late) if meets_closed || session.end < open_from() => late.forward(cx, *record)?,
+            _ if meets_closed || session.end < close_time => cx.drop_record(&self.node, DropReason::Late),
             _ => self.merge_into(cx, record, key, found, session, value_buffer)?,
         }
         self.closed.after_record(cx, self, record.headers)
+    }
+
+    /// Whether a closed session is within the gap of `timestamp`, or could be because the store no longer has that time.
+    /// No closed session is that near to the inside of an open one.
+    fn may_meet_closed_session(&self, timestamp: i64, found: &WindowList, close_time: i64) -> bool {
+        let known_from = self.store.readable_from(self.closed.clock.max_timestamp());
+        let is_known = timestamp.saturating_sub(self.windows.gap_ms).max(0) >= known_from;
+        found.rows().any(|row| row.session().1 < close_time)
+            || !(is_known || found.rows().any(|row| row.session().0 <= timestamp))
     }
 
     fn merge_into(

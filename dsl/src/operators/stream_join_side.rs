@@ -67,6 +67,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     let timing = Timing {
         store: plan.left_store.clone(),
         span: Span::Fixed(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
+        grace_ms,
         holds: plan.unmatched_store.is_some(),
     };
     let factory = factory(move |scope| {

@@ -408,12 +408,18 @@ impl<K: 'static, V: 'static> KTable<K, V> {
 }
 
 fn declare<K>(store: Arc<str>, rule: &SuppressRule<K>) -> Operator {
-    let span = match rule.until {
-        Until::TimeLimit(_) => Span::Fixed(rule.wait_ms),
-        Until::WindowCloses(_) => Span::UpstreamWindows,
+    let (span, grace_ms) = match rule.until {
+        Until::TimeLimit(_) => (Span::Fixed(rule.wait_ms), 0),
+        // The windows upstream decide what is late.
+        Until::WindowCloses(_) => (Span::UpstreamWindows, i64::MAX),
     };
     let holds = true;
-    Operator::suppress(Timing { store, span, holds })
+    Operator::suppress(Timing {
+        store,
+        span,
+        grace_ms,
+        holds,
+    })
 }
 
 fn warn_of_retractions(writer: &mut TopologyWriter, name: &Arc<str>, needs_old_values: bool) {

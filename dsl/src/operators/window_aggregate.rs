@@ -47,8 +47,9 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
         },
         false => Span::UnlimitedWindows,
     };
+    let grace_ms = if windows.closes() { windows.grace_ms() } else { i64::MAX };
     (
-        declare(&plan.store, span, emission),
+        declare(&plan.store, span, grace_ms, emission),
         factory(move |scope| {
             let operator = WindowAggregate {
                 windows: windows.clone(),

@@ -79,6 +79,8 @@ pub(crate) struct Timing {
     /// The store that identifies the clock across deployments. All parts of a join or cogroup name the same store.
     pub(crate) store: Arc<str>,
     pub(crate) span: Span,
+    /// How far a record may be behind the clock without changing a final result.
+    pub(crate) grace_ms: i64,
     /// Whether results are held for up to the span, and keep their old timestamps.
     pub(crate) holds: bool,
 }

@@ -58,6 +58,10 @@ impl SessionWindows {
     /// Sets the grace period. A session accepts out-of-order records until stream time passes `end + gap + grace`.
     /// After that, they are dropped. Default: zero; an exact topology must state it.
     ///
+    /// In an exact topology, the sessions of a key never overlap. A record within the gap of a closed session is late.
+    /// So is a record from before the store's retention (by default `gap + grace`), unless an open session spans its time.
+    /// The changelog outlasts the retention by a day, so set a retention of `2 * gap + grace` if the gap is longer than that.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

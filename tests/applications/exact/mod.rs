@@ -19,6 +19,7 @@ mod rejections;
 mod requests;
 mod retractions;
 mod sequential;
+mod sessions;
 mod shared_outputs;
 mod skipped_rows;
 mod sorting;

@@ -90,6 +90,11 @@ impl Clock {
         }
     }
 
+    /// Returns an upper bound for the timestamps so far. Unlike `newest`, it does not depend on the keys of the partition.
+    pub(crate) fn max_timestamp(&self) -> i64 {
+        self.now().saturating_add(self.lag_ms.get()).saturating_add(1)
+    }
+
     /// Whether the time hook has advanced the clock beyond all records.
     pub(crate) fn is_ahead(&self) -> bool {
         self.now() > self.newest.get()

@@ -90,6 +90,8 @@ impl<V: 'static> Rolling<V> {
         let timing = Timing {
             store: plan.name.clone(),
             span: Span::Fixed(0),
+            // Its grace period only keeps a record from being dropped. Earlier results have missed that record.
+            grace_ms: 0,
             holds: false,
         };
         let definition = Arc::new(Definition {

@@ -93,9 +93,12 @@ pub(super) fn plan(
 /// is added to the retention. A small margin is added too. As in Kafka Streams, a store hides a session, a join
 /// candidate or a deduplication ID one millisecond before its operator stops needing that row.
 ///
+/// In an exact topology, a closed session is kept for one more gap, so that a record next to it is recognized as late.
+///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
-pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
+pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology], is_exact: bool) {
     for store in subtopologies.iter_mut().flat_map(|subtopology| &mut subtopology.stores) {
+        let keeps_closed_sessions = is_exact && matches!(store.spec.kind, StoreKind::Session { .. });
         // The first user writes the store. The others are readers, or the other side of a join.
         let extra_retention_ms = store_users(nodes, &store.spec.name)
             .enumerate()
@@ -108,7 +111,10 @@ pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies
                     (_, Some(timing)) if timing.span.has_inclusive_end() => 2,
                     _ => 1,
                 };
-                clocks.get(&n).map_or(0, |clock| clock.lag_ms).saturating_add(margin)
+                let sessions = timing(&nodes[n]).filter(|_| keeps_closed_sessions);
+                let gap_ms = sessions.and_then(|timing| Some(timing.span.ms()? - timing.grace_ms - 1));
+                let lag_ms = clocks.get(&n).map_or(0, |clock| clock.lag_ms);
+                lag_ms.saturating_add(margin).saturating_add(gap_ms.unwrap_or(0))
             });
         let extra_retention_ms = extra_retention_ms.max();
         if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut store.spec.kind {

@@ -65,7 +65,7 @@ impl Analysis {
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);
         if writer.event_time != EventTime::default() {
-            clocks::extend_retention(nodes, &clocks, subtopologies);
+            clocks::extend_retention(nodes, &clocks, subtopologies, writer.event_time.exact);
         }
         let order_of =
             |store: &StoreBuilder| Some((store.spec.name.clone(), ChangelogOrder::of(store, nodes, stores)?));

@@ -280,6 +280,10 @@ impl Op {
         matches!(self, Self::Window(window) if matches!(window.windows, Windows::Sliding(_)))
     }
 
+    pub(super) fn is_session(self) -> bool {
+        matches!(self, Self::Window(window) if matches!(window.windows, Windows::Session(_)))
+    }
+
     /// Returns the longest time for which the operator can delay a result, such as a window's size plus its grace.
     pub(super) fn span(self) -> i64 {
         match self {

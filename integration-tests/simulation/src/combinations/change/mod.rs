@@ -191,6 +191,10 @@ impl Change {
             Edit::Ordering | Edit::Exact if plan.nodes.iter().any(|node| node.op.is_sliding()) => {
                 toggled(index).is_some_and(|other| agrees(&other))
             }
+            // Only an exact topology drops a record next to a closed session.
+            Edit::Exact if plan.nodes.iter().any(|node| node.op.is_session()) => {
+                toggled(index).is_some_and(|other| agrees(&other))
+            }
             // Over time, a partition sees keys of both encodings. With one partition, it sees all keys.
             Edit::KeyField(_) if keys::changes_partitions(plan) => {
                 toggled(index).is_some_and(|other| agrees(&other) && agrees(&other.with_partitions(1)))

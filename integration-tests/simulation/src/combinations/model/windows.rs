@@ -114,7 +114,17 @@ impl Model<'_> {
     fn extend_session(&mut self, arrival: Arrival, gap: i64) -> bool {
         let (time, algebra) = (arrival.record.time, self.plan.nodes[arrival.n].algebra);
         let mut neighbours = self.windows(arrival);
-        neighbours.retain(|row| arrival.is_open(row.key) && row.key.end >= time - gap && row.key.start <= time + gap);
+        neighbours.retain(|row| row.key.end >= time - gap && row.key.start <= time + gap);
+        // Exact sessions never overlap. A record is late if it belongs to a closed session. One that is later than the gap
+        // plus the grace period can only be counted in a session that already spans it.
+        let meets_closed = neighbours.iter().any(|row| !arrival.is_open(row.key));
+        let is_spanned = neighbours
+            .iter()
+            .any(|row| (row.key.start..=row.key.end).contains(&time));
+        if self.plan.exact.is_some() && (meets_closed || !(is_spanned || arrival.is_open(arrival.key(time, time)))) {
+            return false;
+        }
+        neighbours.retain(|row| arrival.is_open(row.key));
         let start = neighbours.iter().map(|row| row.key.start).fold(time, i64::min);
         let end = neighbours.iter().map(|row| row.key.end).fold(time, i64::max);
         let key = arrival.key(start, end);
