@@ -91,6 +91,7 @@ pub struct Replay {
     temporary_directory: PathBuf,
     state_in_memory: bool,
     closes_windows: bool,
+    fires_timers: bool,
     allows_calls: bool,
     shows_progress: bool,
 }
@@ -115,6 +116,7 @@ impl Replay {
             temporary_directory: std::env::temp_dir(),
             state_in_memory: false,
             closes_windows: true,
+            fires_timers: false,
             allows_calls: false,
             shows_progress: std::io::stderr().is_terminal(),
         }
@@ -222,6 +224,16 @@ impl Replay {
     /// Otherwise the clock stops at the highest timestamp. Default: true.
     pub fn close_windows(mut self, yes: bool) -> Self {
         self.closes_windows = yes;
+        self
+    }
+
+    /// Sets whether the end of the input fires each pending event-time timer once. Default: false.
+    ///
+    /// The clock advances to the last timer, so windows close and rows with a TTL expire in the meantime. Timers that the
+    /// results set downstream fire too. A timer can move or cancel a pending timer, but one that it adds is discarded, so
+    /// a periodic timer ends.
+    pub fn fire_timers(mut self, yes: bool) -> Self {
+        self.fires_timers = yes;
         self
     }
 
@@ -379,7 +391,8 @@ impl Replay {
                 .into_iter()
                 .map(|sink| WriterThread::spawn(scope, resources, sink, progress));
             let ends = (readers.collect::<Result<_>>()?, writers.collect::<Result<_>>()?);
-            Rounds::start(scope, resources, ends, (self.threads, self.round_rows))?.run(self.closes_windows)
+            Rounds::start(scope, resources, ends, (self.threads, self.round_rows))?
+                .run(self.fires_timers, self.closes_windows)
         });
         outcome.map_err(|Failure { error, stamp }| {
             let position = |source: &mut Source| source.position_of(stamp?, &settings(source));

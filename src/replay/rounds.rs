@@ -16,7 +16,7 @@ use super::{
     sink::Sink,
     spool::{MergedRuns, Run},
     threads::{ReaderThread, WorkerThread, WriterThread},
-    worker::{Failure, Job, TaskStatus, Worker},
+    worker::{EndStep, Failure, Job, TaskStatus, Worker},
 };
 use crate::{
     dsl::engine::{DroppedRecords, Stamp},
@@ -51,6 +51,8 @@ pub(super) struct Rounds<'scope> {
     round_rows: usize,
     paging: Paging,
     size: RoundSize,
+    /// What every task does in the current round, while pending timers are fired.
+    end_step: Option<EndStep>,
 }
 
 impl<'scope> Rounds<'scope> {
@@ -75,6 +77,8 @@ impl<'scope> Rounds<'scope> {
         let unopened = TaskStatus {
             due: i64::MIN,
             open_stage: u32::MAX,
+            stages: 0,
+            pending_until: None,
             dropped: DroppedRecords::default(),
             left_out: 0,
             reloaded_rows: 0,
@@ -98,26 +102,17 @@ impl<'scope> Rounds<'scope> {
             round_rows,
             paging: Paging::new(resources.memory_bytes),
             size: RoundSize { rows: 0, bytes: 0 },
+            end_step: None,
         })
     }
 
-    pub(super) fn run(mut self, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
-        let limit = loop {
+    pub(super) fn run(mut self, fires_timers: bool, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
+        let mut limit = loop {
             let (round, sole_row) = self.read_round()?;
-            let mut stop = match sole_row {
-                None => self.next_stop(&round)?,
-                row => row,
-            };
-            // The results of a row or of due work must return before time advances, or they could be late.
-            while let Some(limit) = stop {
-                let (times, finished) = (round.times.clone(), 0);
-                self.process(&Arc::new(Round { limit, times, finished }))?;
-                stop = self.next_stop(&round)?.filter(|next| *next > limit);
-            }
-            let round = Arc::new(round);
-            self.process(&round)?;
+            let limit = round.limit;
+            self.process_with_stops(round, sole_row)?;
             if self.next_row().is_none() {
-                break round.limit;
+                break limit;
             }
             // Long rounds help only if a thread has several tasks, which can take turns with its row cache.
             if self.resources.is_on_disk && self.resources.databases > self.workers.len() + 1 {
@@ -125,6 +120,9 @@ impl<'scope> Rounds<'scope> {
                 self.paging.after_round(self.size, reads);
             }
         };
+        if fires_timers {
+            limit = self.fire_timers(limit, closes_windows)?;
+        }
         // Close the windows one stage at a time. An operator's stage is the number of topics upstream of it, and the
         // results of one stage are input to the next.
         while let Some(stage) = self.statuses.iter().map(|status| status.open_stage).min()
@@ -135,6 +133,44 @@ impl<'scope> Rounds<'scope> {
             self.process(&Arc::new(Round { limit, times, finished }))?;
         }
         Ok(self.close()?)
+    }
+
+    fn process_with_stops(&mut self, round: Round, sole_row: Option<Stamp>) -> std::result::Result<(), Failure> {
+        let mut stop = match sole_row {
+            None => self.next_stop(&round)?,
+            row => row,
+        };
+        // The results of a row or of due work must return before time advances, or they could be late.
+        while let Some(limit) = stop {
+            let (times, finished) = (round.times.clone(), 0);
+            self.process(&Arc::new(Round { limit, times, finished }))?;
+            stop = self.next_stop(&round)?.filter(|next| *next > limit);
+        }
+        self.process(&Arc::new(round))
+    }
+
+    /// Advances the clock from `limit` until the pending timers have fired, and returns the new limit.
+    fn fire_timers(&mut self, mut limit: Stamp, with_results: bool) -> std::result::Result<Stamp, Failure> {
+        let round = |limit| Round {
+            limit,
+            ..Round::default()
+        };
+        for _ in 0..self.plan.topology.timer_passes() {
+            self.end_step = Some(EndStep::FindPending { with_results });
+            self.process(&Arc::new(round(limit)))?;
+            self.end_step = None;
+            let Some(time) = self.statuses.iter().filter_map(|status| status.pending_until).max() else {
+                break;
+            };
+            limit = limit.max(Stamp::after(time));
+            self.process_with_stops(round(limit), None)?;
+            for stages in 1..=self.statuses.iter().map(|status| status.stages).max().unwrap_or(0) {
+                self.end_step = Some(EndStep::Advance { stages, time });
+                self.process(&Arc::new(round(limit)))?;
+            }
+            self.end_step = None;
+        }
+        Ok(limit)
     }
 
     /// In a topology with a cycle, returns the stamp of the earliest time-driven work before the end of the round.
@@ -251,7 +287,7 @@ impl<'scope> Rounds<'scope> {
         let mut jobs: Vec<Vec<Job>> = Vec::new();
         for &lane in lanes {
             for (task, inbox) in self.plan.lanes[lane].tasks.clone().zip(&mut self.inboxes[lane]) {
-                let is_due = round.finished > 0 || self.statuses[task].due <= until;
+                let is_due = round.finished > 0 || self.end_step.is_some() || self.statuses[task].due <= until;
                 if !inbox.is_empty() || (is_due && is_first_pass) {
                     let batches = std::mem::take(inbox);
                     self.waiting_batches -= batches.len();
@@ -261,6 +297,7 @@ impl<'scope> Rounds<'scope> {
                         lane,
                         batches,
                         is_long,
+                        end_step: self.end_step,
                     });
                 }
             }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{DroppedRecords, GraphPart, Stamp, TaskGraph, calls::Notify},
+    dsl::engine::{DroppedRecords, GraphPart, ProcessError, Stamp, TaskGraph, calls::Notify},
     error::{Error, Result},
     runtime::{io::spill::Spill, stream::task_build_error},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
@@ -32,6 +32,16 @@ pub(super) struct Job {
     pub(super) batches: Vec<Batch>,
     /// In a long round, the task borrows the whole row cache of its thread; see [`paging`](super::paging).
     pub(super) is_long: bool,
+    pub(super) end_step: Option<EndStep>,
+}
+
+/// A step towards firing the timers that are pending after the last input row.
+#[derive(Clone, Copy)]
+pub(super) enum EndStep {
+    /// Sets [`TaskStatus::pending_until`].
+    FindPending { with_results: bool },
+    /// Advances the operators of the first `stages` stages that do not follow the limit of a round, as without ordering.
+    Advance { stages: u32, time: i64 },
 }
 
 /// The state of a task after a job.
@@ -41,6 +51,10 @@ pub(super) struct TaskStatus {
     pub(super) due: i64,
     /// The lowest stage with an open window, or `u32::MAX`. An operator's stage is the number of topics upstream of it.
     pub(super) open_stage: u32,
+    /// The number of stages up to the task's last operator with a clock.
+    pub(super) stages: u32,
+    /// The time at which the last pending timer fires, if the job has asked for it.
+    pub(super) pending_until: Option<i64>,
     pub(super) dropped: DroppedRecords,
     pub(super) left_out: u64,
     pub(super) reloaded_rows: u64,
@@ -80,6 +94,20 @@ pub(super) struct Worker<'a> {
 fn commit(task: &ReplayTask) -> Result<()> {
     task.graph().flush_caches().map_err(|e| task.failure(*e))?;
     task.graph().state().commit(&[]).map_err(state_failed)
+}
+
+/// Returns the result of [`EndStep::FindPending`]. Output gets the stamp and the lane in `stamp`.
+fn end(graph: &TaskGraph, step: EndStep, stamp: (Stamp, usize)) -> std::result::Result<Option<i64>, Box<ProcessError>> {
+    let clocks = graph.clocks();
+    clocks.end_timers(true);
+    match step {
+        EndStep::FindPending { with_results } => clocks.pending_until(with_results),
+        EndStep::Advance { stages, time } => {
+            graph.context().collector().set_stamp(stamp);
+            let times = vec![time; graph.sources().len()];
+            clocks.advance_stages(stages, &times, 0, &mut || true).map(|_| None)
+        }
+    }
 }
 
 impl<'a> Worker<'a> {
@@ -142,7 +170,14 @@ impl<'a> Worker<'a> {
             true => commit(task),
             false => Ok(()),
         };
-        task.run(job.lane, round, &|| thread::park_timeout(CALL_WAIT), &after_step)?;
+        let wait = || thread::park_timeout(CALL_WAIT);
+        task.run(job.lane, round, &wait, &after_step)?;
+        let mut pending_until = None;
+        if let Some(step) = job.end_step {
+            let stamp = (round.limit.previous(), job.lane);
+            pending_until = end(task.graph(), step, stamp).map_err(|e| task.failure(*e))?;
+            task.run(job.lane, round, &wait, &after_step)?;
+        }
         let graph = task.graph();
         if job.is_long || resources.must_commit(graph, resources.databases) {
             commit(task)?;
@@ -153,6 +188,8 @@ impl<'a> Worker<'a> {
         let status = TaskStatus {
             due: task.next_due_time(),
             open_stage: graph.clocks().pending_results().map_or(u32::MAX, |(_, stage)| stage),
+            stages: graph.clocks().stages(),
+            pending_until,
             dropped: graph.dropped_by_reason(),
             left_out: collector.left_out.get(),
             reloaded_rows: graph.state().reloaded_rows(),

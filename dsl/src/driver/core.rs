@@ -370,6 +370,23 @@ impl Core {
         result.inspect_err(|_| self.capture.abort_step())
     }
 
+    /// Advances stream time until the pending event-time timers have fired.
+    pub(super) fn fire_timers(&self) -> Result<()> {
+        // Records that still wait to be sorted, or in a queue, can set timers.
+        let busy = Busy::enter(&self.busy)?;
+        self.complete_sorted(None, i64::MAX)?;
+        drop(busy);
+        self.advance_time(Some(-1))?;
+        let clocks = self.graph.clocks();
+        clocks.end_timers(true);
+        let result = (0..self.topology.timer_passes()).try_for_each(|_| match clocks.pending_until(true)? {
+            Some(time) => self.advance_time(Some(time)),
+            None => Ok(()),
+        });
+        clocks.end_timers(false);
+        result
+    }
+
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {

@@ -522,6 +522,38 @@ impl TopologyTestDriver {
         self.core.advance_time(None)
     }
 
+    /// Like [`finish`](Self::finish), but first fires each pending event-time timer once.
+    ///
+    /// Stream time advances to the last timer and the last open window, so rows with a TTL expire in the meantime. Timers that the
+    /// results set downstream fire too. A timer can move or cancel a pending timer, but one that it adds is discarded, so
+    /// a periodic timer ends.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let reports = builder.stream::<String, i64>("in").process_keyed("total", |total: &mut i64, event, out| {
+    ///     match event {
+    ///         KeyedEvent::Record(amount) => *total += amount,
+    ///         KeyedEvent::Timer(_) => out.emit(*total),
+    ///     }
+    ///     out.timer_in("report", seconds(10));
+    /// });
+    /// reports.to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("in", "ann".to_owned(), 5i64, 100)?;
+    /// driver.finish_with_timers()?;
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("ann".to_owned(), 5)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if an operator fails.
+    pub fn finish_with_timers(&self) -> Result<()> {
+        self.core.fire_timers()?;
+        self.finish()
+    }
+
     /// Returns the driver's wall-clock time in milliseconds since the epoch. It starts at 0, or
     /// [as set](DriverBuilder::initial_wall_clock_ms), and only advances explicitly.
     ///

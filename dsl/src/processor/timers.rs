@@ -11,7 +11,7 @@ use super::{At, FixedKeyContext, FixedKeyRecord, ForwardError, ProcessorContext}
 use crate::{
     engine::{
         NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, TaskContext, deadlines::Expiry,
-        exact::rejection,
+        exact::rejection, time::Clock,
     },
     serde::{SharedSerde, write_key},
     store::{
@@ -62,6 +62,8 @@ impl<'a, K> Timer<'a, K> {
 pub(crate) struct Timers<K> {
     node: Arc<str>,
     rows: Rc<KeyValueStore>,
+    /// The event time that makes the timers due.
+    pub(crate) clock: Rc<Clock>,
     key: SharedSerde<K>,
     row_key: RefCell<Vec<u8>>,
     /// The due time of the timer whose `on_timer` call is running, if any.
@@ -106,6 +108,7 @@ impl<K: 'static> Timers<K> {
                 .clone(),
             node: node.clone(),
             rows: expiry.rows.clone(),
+            clock: expiry.clock.clone(),
             row_key: RefCell::default(),
             firing: Cell::new(None),
             refuses_wall_clock: scope.context().exact_rules.refuses_wall_clock,
@@ -163,7 +166,10 @@ impl<K: 'static> Timers<K> {
     ) -> Result<Option<At>, Box<ProcessError>> {
         let failed = |error| self.failed(|store| StoreFailure::State { store, error });
         let old = self.rows.time_of(row_key).map_err(failed)?.map(At::from_stored);
-        if old != due_time {
+        // After the end of the input, a timer can still move or cancel a pending one. The number of timers thus only falls.
+        let is_added = old.is_none() && matches!(due_time, Some(At::StreamTime(_)));
+        let is_ignored = is_added && self.firing.get().is_some() && cx.deadlines.is_ending.get();
+        if old != due_time && !is_ignored {
             let due = due_time.map(|due_time| due_time.to_stored().to_be_bytes());
             let context = cx.update_context(timestamp, cx.no_headers());
             self.rows

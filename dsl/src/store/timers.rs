@@ -54,7 +54,8 @@ use crate::{
 /// Under at-least-once, a crash can repeat a timer, possibly with the state that its first run left, but does not lose
 /// its output.
 ///
-/// `finish` does not fire pending timers: a later run continues with them.
+/// `finish` does not fire pending timers: a later run continues with them. To fire them after the input has ended, use
+/// `finish_with_timers` of the test driver, or `fire_timers` of a replay.
 ///
 /// # Storage
 ///

@@ -14,6 +14,7 @@ mod implied;
 mod lagging;
 mod own_results;
 mod partitions;
+mod pending_timers;
 mod placement;
 mod rejections;
 mod requests;

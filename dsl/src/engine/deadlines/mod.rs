@@ -201,6 +201,16 @@ impl TimedOperator for Expiry {
         // The due time is zero until the index is loaded.
         (self.timer_keys.is_some() && (1..i64::MAX).contains(&self.next_due())).then_some(Held::Timers)
     }
+    fn last_timer(&self, cx: &TaskContext) -> Result<Option<i64>, Box<ProcessError>> {
+        let mut last = None;
+        for row in self.timer_keys.iter().flat_map(|_| self.rows.range(None, None, false)) {
+            let row = row.map_err(|error| cx.store_failed(&self.node, error))?;
+            // The stored time of a wall-clock timer is negative.
+            let due = row.value.first_chunk().copied().map(i64::from_be_bytes);
+            last = last.max(due.filter(|due| (0..i64::MAX).contains(due)));
+        }
+        Ok(last)
+    }
     fn next_due(&self) -> i64 {
         self.due_time().filter(|_| !self.by_wall_clock).unwrap_or(i64::MAX)
     }
@@ -223,6 +233,8 @@ pub struct Deadlines {
     firing_at: Rc<Cell<Option<i64>>>,
     /// Whether the caller of `process` retries a deferred record.
     may_defer: Cell<bool>,
+    /// Whether the input has ended, so that a timer adds no event-time timer. See `engine/time/end_of_input.rs`.
+    pub(crate) is_ending: Cell<bool>,
     wall_clock_suspended: Cell<bool>,
     /// Wall-clock timers stay suspended until the input so far has passed the async operators. Element `n` is a
     /// sequence number: the async operator `n` must first forward all records with a lower number. The element for an

@@ -5,6 +5,7 @@
 //! later with their old timestamps. Its *stage* is the number of topics between the application's input and the
 //! operator. In an *ordered* topology (`docs/ordered-repartition.md`), an operator can be *scheduled*. The *schedule*
 //! (`schedule.rs`) then advances its clock and emits its results, instead of the time hook.
+mod end_of_input;
 pub(crate) mod grace;
 pub(super) mod held;
 pub(super) mod saved;
@@ -128,6 +129,10 @@ pub(crate) trait TimedOperator {
     /// Returns what the operator holds until its clock advances. It is only reported, so a store error gives `None`.
     fn held(&self) -> Option<held::Held> {
         None
+    }
+    /// Returns the due time of the latest event-time timer. It reads all timers.
+    fn last_timer(&self, _cx: &TaskContext) -> Result<Option<i64>, Box<ProcessError>> {
+        Ok(None)
     }
     /// Tells the operator that no more input will arrive before `time`. Its rows up to that time are then final, so it
     /// can scan its store to find [`next_due`](Self::next_due).
@@ -309,7 +314,7 @@ impl Clocks {
     }
 
     /// Like [`advance_time`](Self::advance_time), for the operators of the first `stages` stages.
-    pub(crate) fn advance_stages(
+    pub fn advance_stages(
         &self,
         stages: u32,
         times: &[i64],
@@ -409,7 +414,7 @@ impl Clocks {
     }
 
     /// Returns the number of stages up to the last timed operator, and at least one.
-    pub(crate) fn stages(&self) -> u32 {
+    pub fn stages(&self) -> u32 {
         self.timed.iter().map(|node| node.stage + 1).max().unwrap_or(1)
     }
 

@@ -51,6 +51,7 @@ impl<O> PendingEffects<O> {
 pub struct KeyedContext<'a, K, O> {
     pub(super) key: &'a K,
     pub(super) timestamp: i64,
+    pub(super) stream_time: i64,
     pub(super) wall_clock_ms: i64,
     pub(super) effects: &'a mut PendingEffects<O>,
 }
@@ -86,6 +87,27 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     /// ```
     pub fn timestamp(&self) -> i64 {
         self.timestamp
+    }
+
+    /// Returns the event time that the operator has reached, in milliseconds since the epoch. A timer up to this time is due.
+    ///
+    /// It is later than [`timestamp`](Self::timestamp) for a record that is out of order, and for a timer in the past.
+    /// Count the next period of a timer from here, or one old record makes it fire for every period since. In an ordered
+    /// topology, this is the clock of the whole input, so it does not depend on the partition count.
+    ///
+    /// ```
+    /// # use millstream_dsl::prelude::*;
+    /// # let builder = StreamsBuilder::exact();
+    /// # let stream = builder.stream::<String, i64>("in");
+    /// stream.process_keyed("k", |_: &mut i64, _, out| out.emit(out.stream_time())).to("out");
+    /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("in", "ann".to_owned(), 5i64, 900)?;
+    /// driver.pipe_at("in", "bob".to_owned(), 5i64, 100)?;
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("ann".to_owned(), 900), ("bob".to_owned(), 900)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn stream_time(&self) -> i64 {
+        self.stream_time
     }
 
     /// Returns the wall-clock time in milliseconds since the epoch.

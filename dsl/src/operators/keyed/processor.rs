@@ -131,15 +131,17 @@ impl<K: 'static, V, S: Default, O: 'static> KeyedProcessor<K, V, S, O> {
             return Ok(());
         };
         let is_record = matches!(event, KeyedEvent::Record(_));
+        let timers = ctx.timers::<K>()?;
         self.effects.clear();
         let mut out = KeyedContext {
             key: record.key,
             timestamp: record.timestamp,
+            stream_time: timers.clock.now().max(record.timestamp),
             wall_clock_ms: ctx.wall_clock_ms(),
             effects: &mut self.effects,
         };
         (self.f)(&mut state, event, &mut out)?;
-        let (timers, effects) = (ctx.timers::<K>()?, &self.effects);
+        let effects = &self.effects;
         effects
             .timers()
             .try_for_each(|(name, at)| timers.check(name, at))

@@ -141,6 +141,14 @@ impl Topology {
         self.inner.stores.iter().any(StoreBuilder::has_deadlines)
     }
 
+    /// Returns how often time must advance after the input has ended, until every operator has fired its timers.
+    pub fn timer_passes(&self) -> usize {
+        match self.inner.stores.iter().any(|store| store.timer_keys.is_some()) {
+            true => self.inner.analysis.time.due_work_nodes.len(),
+            false => 0,
+        }
+    }
+
     /// Whether the topology has an async operator.
     pub fn has_async(&self) -> bool {
         self.inner.nodes.iter().any(|node| async_settings(node).is_some())
