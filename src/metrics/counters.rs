@@ -1,11 +1,15 @@
 //! Counters of one application instance.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use super::registry::Registry;
+use crate::dsl::engine::{DisorderLog, TaskGraph};
 
 /// The instance-wide counters, which are updated per batch and never per record.
 #[derive(Debug, Default)]
@@ -18,6 +22,7 @@ pub(crate) struct Metrics {
     pub(crate) aborts: AtomicU64,
     pub(crate) forced_commits: AtomicU64,
     pub(crate) records_out_of_order: AtomicU64,
+    disorder: Mutex<DisorderLog>,
     timers_fired: AtomicU64,
     rows_expired: AtomicU64,
     pub(crate) records_restored: AtomicU64,
@@ -52,7 +57,8 @@ pub struct MetricsSnapshot {
     pub aborts: u64,
     /// Early commits forced by the limit on uncommitted bytes.
     pub forced_commits: u64,
-    /// Records that were written more than `max_delay` late, and were therefore processed out of order.
+    /// Records that were processed out of order: those that were written more than `max_delay` late, plus those that were
+    /// behind their own partition by more than `sort_within`, or without it although an operator depends on their order.
     pub records_out_of_order: u64,
     /// Timers that have fired.
     pub timers_fired: u64,
@@ -91,6 +97,17 @@ impl Metrics {
     pub(crate) fn add_fired_and_expired(&self, (fired, expired): (u64, u64)) {
         add(&self.timers_fired, fired);
         add(&self.rows_expired, expired);
+    }
+
+    pub(crate) fn disorder(&self) -> MutexGuard<'_, DisorderLog> {
+        self.disorder.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the records that a task has found behind their partition.
+    pub(crate) fn add_disorder(&self, graph: &TaskGraph, now: Duration) {
+        if graph.has_disorder() {
+            add(&self.records_out_of_order, self.disorder().collect(graph, now));
+        }
     }
 
     pub(crate) fn snapshot(&self) -> MetricsSnapshot {

@@ -3,9 +3,9 @@ use std::{
     collections::BTreeMap,
     io::IsTerminal,
     path::PathBuf,
-    sync::{Arc, atomic::Ordering::Relaxed, mpsc::channel},
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed, mpsc::channel},
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use super::{
@@ -296,12 +296,14 @@ impl Replay {
         let mut outcome = application_scope::within(id, execute)?;
         outcome.sinks.iter_mut().try_for_each(|sink| sink.commit())?;
         let late = outcome.dropped.of(DropReason::Late);
+        let out_of_order = resources.disorder().records();
         Ok(Report {
             read: progress.sum(|source| &source.read),
             written: progress.written.load(Relaxed),
             late,
             skipped: progress.sum(|source| &source.skipped) + outcome.dropped.total() - late,
             left_out: progress.left_out.load(Relaxed) + outcome.left_out,
+            out_of_order,
             elapsed: start.elapsed(),
         })
     }
@@ -351,6 +353,7 @@ impl Replay {
             is_on_disk: is_on_disk && cfg!(feature = "rocksdb"),
             always_evicts: self.always_evicts,
             now_ms: Clock::new().now().wall_ms,
+            disorder: Mutex::default(),
             directory,
         })
     }
@@ -394,6 +397,7 @@ impl Replay {
             Rounds::start(scope, resources, ends, (self.threads, self.round_rows))?
                 .run(self.fires_timers, self.closes_windows)
         });
+        resources.disorder().log_due(Duration::MAX);
         outcome.map_err(|Failure { error, stamp }| {
             let position = |source: &mut Source| source.position_of(stamp?, &settings(source));
             match sources.iter_mut().find_map(position) {

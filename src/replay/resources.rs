@@ -3,12 +3,12 @@ use std::{
     fs,
     path::{Path, PathBuf},
     rc::Rc,
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use super::{outbox::ReplayCollector, plan::Plan, spool::Spool};
 use crate::{
-    dsl::engine::{GraphOptions, GraphPart, Handlers, TaskEnvironment, TaskGraph, calls::CallRuntime},
+    dsl::engine::{DisorderLog, GraphOptions, GraphPart, Handlers, TaskEnvironment, TaskGraph, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
     state::{StateEngine, StateError, TaskState},
 };
@@ -63,11 +63,17 @@ pub(super) struct Resources {
     pub(super) always_evicts: bool,
     /// The wall-clock time at which the replay started.
     pub(super) now_ms: i64,
+    /// A task adds its records when it is closed.
+    pub(super) disorder: Mutex<DisorderLog>,
     // Declared after the engine, so that the directory is deleted only after the engine has closed its files.
     pub(super) directory: TemporaryDirectory,
 }
 
 impl Resources {
+    pub(super) fn disorder(&self) -> MutexGuard<'_, DisorderLog> {
+        self.disorder.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the part of a budget for the stores of one task.
     pub(super) fn per_database(&self, share: MemoryShare) -> usize {
         share.bytes_of(self.memory_bytes) / self.databases.max(1)

@@ -254,6 +254,7 @@ impl<'a> Worker<'a> {
     /// Closes the user's processors and the databases. Returns the first error.
     pub(super) fn close(&mut self) -> Result<()> {
         let close = |OpenTask { task, .. }| {
+            self.resources.disorder().collect(task.graph(), Duration::ZERO);
             let closed = task.graph().close().map_err(|e| task.failure(*e));
             task.graph().state().discard();
             closed

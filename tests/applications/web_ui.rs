@@ -9,7 +9,11 @@ use tempfile::TempDir;
 
 use crate::{
     http::{free_port, get, serve},
-    support::{TIMEOUT, cluster_with_heartbeat, skip_unreadable},
+    support::{
+        TIMEOUT, cluster_with_heartbeat,
+        site::{TestEnv, topology, unconfirmed_payments},
+        skip_unreadable,
+    },
 };
 
 const AUTHORIZED: &str = "Authorization: Bearer right\r\n";
@@ -125,4 +129,22 @@ async fn every_imported_script_is_served_and_requires_the_token() {
         );
     }
     assert!(imported.contains("/page/layout.js"), "{imported:?}");
+}
+
+#[tokio::test]
+async fn the_overview_has_the_advice_about_disorder() {
+    let (env, port) = (TestEnv::new(&["in", "out"], 1), free_port());
+    env.write("in", [("ann", 5, 9_000), ("ann", 5, 7_500), ("ann", 5, 8_000)]);
+    let timeouts = topology(|builder| unconfirmed_payments(&builder.stream::<String, i64>("in")).to("out"));
+    let app = env.app().application_server("127.0.0.1", port).http_token("right");
+    let app = env.start(app, timeouts).await;
+    serve(&app, port).await;
+    let overview = wait_for_overview(port, |overview| overview["local"]["disorder"][0]["records"] == 2).await;
+    let text = overview["local"]["disorder"][0]["text"].as_str().unwrap();
+    assert!(
+        text.contains("sort_within(millis(1500))") && text.contains(file!()),
+        "{text}"
+    );
+    let metrics = get(port, "/metrics", AUTHORIZED).await.1;
+    assert!(metrics.contains("millstream_out_of_order_records_total 2\n"));
 }

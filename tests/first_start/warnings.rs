@@ -177,6 +177,40 @@ fn lookup_that_misses_a_row_only_for_its_lead_time_gets_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn disorder_in_many_partitions_gets_one_warning_and_another_only_if_it_grows() {
+    if rerun_in_child_process(
+        "warnings::disorder_in_many_partitions_gets_one_warning_and_another_only_if_it_grows",
+        1,
+    ) {
+        return;
+    }
+    log::start_capture();
+    let (mut env, now) = (support::site::TestEnv::new(&["in", "out"], 6), support::site::now_ms());
+    env.deadline += minutes(1);
+    let write = |behind_ms: i64| env.write("in", (0..60).map(|key| (key.to_string(), 1, now - behind_ms)));
+    [0, 3_457, 400].into_iter().for_each(write);
+    let builder = StreamsBuilder::exact();
+    support::site::unconfirmed_payments(&builder.stream::<String, i64>("in")).to("out");
+    let app = env.start(env.app().stream_threads(2), builder.build().unwrap()).await;
+    env.until("it warns", || !lines_with("sort_within").is_empty()).await;
+    for behind_ms in [3_490, 12_000] {
+        write(behind_ms);
+        app.until_caught_up(env.time_left()).await.unwrap();
+    }
+    assert_eq!(lines_with("sort_within").len(), 1);
+    env.close(app).await.unwrap();
+    let lines = lines_with("sort_within");
+    assert!(
+        lines.len() == 2 && lines[0].contains(" WARN ") && lines[0].contains("millis(3500)"),
+        "{lines:#?}"
+    );
+    assert!(
+        lines[1].contains("seconds(12)") && lines[1].contains("count=240 "),
+        "{lines:#?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_log_says_once_why_broker_timestamps_do_not_shorten_the_wait() {
     if rerun_in_child_process(
         "warnings::the_log_says_once_why_broker_timestamps_do_not_shorten_the_wait",

@@ -6,6 +6,7 @@ use std::{
     cell::{Cell, RefCell},
     rc::Rc,
     sync::Arc,
+    time::Duration,
 };
 
 use millstream_state::{STATE_MEMORY_BYTES, StateEngine, StoreSpec, TaskOptions, TaskState, row_cache_bytes};
@@ -20,7 +21,10 @@ use super::{
     sorting::Sorting,
 };
 use crate::{
-    engine::{GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
+    engine::{
+        DisorderLog, GraphOptions, GraphPart, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph,
+        heap::TimeHeap,
+    },
     serde::{ReadBack, ReadBackGuard},
     topology::Topology,
     window::whole_millis,
@@ -85,6 +89,13 @@ pub(super) struct Core {
     idle_delay_ms: Option<i64>,
     /// Whether time is about to advance, in which case the driver does not wait for empty topics.
     is_draining: Cell<bool>,
+    disorder: RefCell<DisorderLog>,
+}
+
+impl Drop for Core {
+    fn drop(&mut self) {
+        self.log_disorder();
+    }
 }
 
 /// Marks the driver as busy until dropped, so that a failed step also clears the flag.
@@ -170,6 +181,7 @@ impl Core {
             busy: Cell::new(false),
             idle_delay_ms: topology.event_time().idle_delay().map(whole_millis),
             is_draining: Cell::new(false),
+            disorder: RefCell::default(),
         })
     }
 
@@ -202,6 +214,19 @@ impl Core {
 
     pub(super) fn wall_clock_ms(&self) -> i64 {
         self.wall_clock_ms.get()
+    }
+
+    pub(super) fn out_of_order_records(&self) -> u64 {
+        let mut disorder = self.disorder.borrow_mut();
+        disorder.collect(&self.graph, Duration::ZERO);
+        disorder.records()
+    }
+
+    /// Warns about disorder. Call it when the input has ended, so that the advice covers all of it.
+    pub(super) fn log_disorder(&self) {
+        let mut disorder = self.disorder.borrow_mut();
+        disorder.collect(&self.graph, Duration::ZERO);
+        disorder.log_due(Duration::MAX);
     }
 
     /// Commits pending writes and returns the stores.
@@ -325,7 +350,7 @@ impl Core {
         let now = self.wall_clock_ms.get().saturating_add(by_ms);
         self.wall_clock_ms.set(now);
         if let Some(calls) = &self.calls {
-            calls.advance(std::time::Duration::from_millis(by_ms.unsigned_abs()));
+            calls.advance(Duration::from_millis(by_ms.unsigned_abs()));
         }
         let result = self.graph.advance_wall_clock(now).map_err(DriverError::from);
         let result = result.and_then(|_| self.commit()).and_then(|()| self.run_ready_work());
@@ -532,6 +557,7 @@ impl Core {
 
     pub(super) fn close(&self) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
+        self.log_disorder();
         self.graph.close()?;
         self.capture.commit_step();
         Ok(())

@@ -519,7 +519,9 @@ impl TopologyTestDriver {
     /// # Errors
     /// Fails if an operator fails.
     pub fn finish(&self) -> Result<()> {
-        self.core.advance_time(None)
+        self.core.advance_time(None)?;
+        self.core.log_disorder();
+        Ok(())
     }
 
     /// Like [`finish`](Self::finish), but first fires each pending event-time timer once.
@@ -719,6 +721,29 @@ impl TopologyTestDriver {
     #[doc(alias = "dropped-records-total")]
     pub fn dropped_records(&self) -> u64 {
         self.core.graph.dropped_records()
+    }
+
+    /// Returns the number of input records that were behind an earlier record of their topic, although an operator depends on
+    /// their order. A grace period that covers the difference excuses them.
+    ///
+    /// A warning for each source gives the `sort_within` that would have covered them. It is logged by
+    /// [`finish`](Self::finish), or when the driver is closed or dropped.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(minutes(1)).grace(seconds(1));
+    /// let _counts = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// for time in [5_000, 4_000, 3_000] {
+    ///     driver.pipe_at("in", "ann".to_owned(), 1i64, time)?;
+    /// }
+    /// assert_eq!(driver.out_of_order_records(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn out_of_order_records(&self) -> u64 {
+        self.core.out_of_order_records()
     }
 
     /// Returns the stream time (the highest timestamp so far) in milliseconds since the epoch, or -1 before the first

@@ -8,7 +8,7 @@ use millstream_state::{Headers, TaskState};
 
 use super::{
     Clocks, Deadlines, DroppedRecords, Marks, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort,
-    TaskContext, TopicRef, Upcoming, calls::AsyncOperators, factory::Hooks,
+    TaskContext, TopicRef, Upcoming, calls::AsyncOperators, disorder::Disorder, factory::Hooks,
 };
 
 /// Index into the sources of the graph.
@@ -20,8 +20,22 @@ pub(crate) struct SourceEntry {
     pub(crate) port: Rc<dyn SourcePort>,
     pub(crate) topic: Rc<str>,
     pub(crate) global: bool,
+    /// Set if an operator depends on the order of the topic's records.
+    pub(crate) disorder: Option<Disorder>,
 }
 impl SourceEntry {
+    #[inline]
+    fn extract_timestamp(
+        &self,
+        cx: &TaskContext,
+        record: &RawRecord<'_>,
+        partition_time: i64,
+    ) -> Result<i64, Box<ProcessError>> {
+        if let Some(disorder) = &self.disorder {
+            disorder.resume(partition_time);
+        }
+        self.port.extract_timestamp(cx, record, partition_time)
+    }
     /// Returns the record with its topic set. The caller supplies the topic only if the source reads several topics.
     fn with_topic<'a>(&'a self, record: &RawRecord<'a>) -> RawRecord<'a> {
         RawRecord {
@@ -75,7 +89,7 @@ impl TaskGraph {
     ) -> Result<i64, Box<ProcessError>> {
         let entry = self.entry(source)?;
         let record = entry.with_topic(record);
-        entry.port.extract_timestamp(&self.context, &record, partition_time)
+        entry.extract_timestamp(&self.context, &record, partition_time)
     }
     /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if no
     /// operator uses this hint.
@@ -114,7 +128,7 @@ impl TaskGraph {
         self.flush_on_source_change(source)?;
         let matched_topic = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
-        let timestamp = entry.port.extract_timestamp(&self.context, record, partition_time)?;
+        let timestamp = entry.extract_timestamp(&self.context, record, partition_time)?;
         self.enter(entry, matched_topic, record, timestamp)?;
         Ok(timestamp)
     }
@@ -133,7 +147,14 @@ impl TaskGraph {
         let headers = self.headers.borrow();
         record.headers.read_into(&headers);
         let process = || entry.port.process(&self.context, record, timestamp, &headers);
-        self.context.effects.track(self.context.collector(), process)
+        let disorder = entry.disorder.as_ref();
+        let behind_ms = disorder.and_then(|disorder| disorder.observe(&self.context, topic, timestamp));
+        self.context.effects.track(self.context.collector(), process)?;
+        // A deferred record enters again, so it counts only once it has been processed.
+        if let Some((disorder, behind_ms)) = disorder.zip(behind_ms) {
+            disorder.count(&self.context, record, timestamp, behind_ms);
+        }
+        Ok(())
     }
     /// Sets the partition of subsequent records. Global stores need this, because one graph reads several partitions.
     pub fn set_partition(&self, partition: i32) {

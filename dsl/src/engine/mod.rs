@@ -10,6 +10,7 @@ mod context;
 mod current_record;
 mod dead_letter;
 pub(crate) mod deadlines;
+pub(crate) mod disorder;
 mod dropped;
 mod effects;
 mod encoded;
@@ -82,6 +83,7 @@ pub use self::{
     context::TaskContext,
     dead_letter::send as send_dead_letter,
     deadlines::Deadlines,
+    disorder::DisorderLog,
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},

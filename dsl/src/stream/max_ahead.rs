@@ -3,7 +3,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 
 use millstream_state::Headers;
 
-use super::{Consumed, disorder::Disorder};
+use super::Consumed;
 use crate::{
     engine::{
         NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper,
@@ -74,7 +74,6 @@ impl<K, V> Consumed<K, V> {
                     limit_ms: own_limit_ms.unwrap_or(DEFAULT_LIMIT_MS),
                     is_default: own_limit_ms.is_none(),
                     checks_kafka_timestamp: is_custom && own_limit_ms.is_some(),
-                    disorder: (cx.exact_rules.is_exact && cx.warnings.reports_jumps.get()).then(Disorder::default),
                 })))
             },
         )
@@ -110,7 +109,6 @@ struct MaxAheadSource {
     limit_ms: i64,
     is_default: bool,
     checks_kafka_timestamp: bool,
-    disorder: Option<Disorder>,
 }
 
 impl SourceWrapper for MaxAheadSource {
@@ -132,9 +130,6 @@ impl SourceWrapper for MaxAheadSource {
 
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if timestamp >= -1 {
-            if let Some(disorder) = &self.disorder {
-                disorder.observe(cx, timestamp);
-            }
             return self.inner.process(cx, raw, timestamp, headers);
         }
         self.reject(cx, raw, timestamp, headers)

@@ -1,7 +1,6 @@
 //! Record streams and topology builders. A stream is a cheap handle to a node of the logical graph.
 mod builder;
 mod correction;
-mod disorder;
 mod extractor_panics;
 mod history;
 mod low_level;

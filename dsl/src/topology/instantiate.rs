@@ -11,6 +11,7 @@ use crate::engine::{
     SourcePort, TaskContext, TaskEnvironment, TaskGraph, TopicRef,
     backfill::Backfill,
     calls::AsyncOperators,
+    disorder::Disorder,
     factory::{Hooks, ReachableStore},
     following::SkipWhileSilent,
     graph::SourceEntry,
@@ -134,7 +135,7 @@ fn assemble(
     let parts = hooks.iter_mut().map(|hooks| std::mem::take(&mut hooks.table)).collect();
     let entries = source_topics
         .iter()
-        .filter_map(|t| source_entry(t, &entries, &application_id));
+        .filter_map(|t| source_entry(t, &entries, data, &context));
     let (entries, hooks) = (entries.collect(), combine_hooks(hooks));
     let calls = AsyncOperators::new(context.clone(), async_operators.into());
     Ok(TaskGraph {
@@ -210,13 +211,16 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
 fn source_entry(
     topic: &TopicRef,
     ports: &[(TopicRef, Rc<dyn SourcePort>, bool)],
-    application_id: &str,
+    data: &TopologyData,
+    cx: &TaskContext,
 ) -> Option<SourceEntry> {
     let (_, port, global) = ports.iter().find(|(t, ..)| t == topic)?;
+    let need = data.analysis.order_needs.iter().find(|(t, _)| t == topic);
     Some(SourceEntry {
         port: port.clone(),
-        topic: topic.full_name(application_id).into(),
+        topic: topic.full_name(cx.application_id()).into(),
         global: *global,
+        disorder: need.map(|(_, need)| Disorder::new(need.clone(), topic.is_pattern(), cx)),
     })
 }
 

@@ -36,6 +36,9 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
     let dropped = report.dropped.iter().map(|(reason, count)| (reason.name(), count));
     let waits = explain(running.metrics.waits(), &running.config, &queries.topology).into_iter();
     let waits = waits.map(|wait| json!({ "for": wait.waits_for, "text": wait.text }));
+    let disorder: Value = (running.metrics.disorder().sources())
+        .map(|(records, at, text)| json!({ "records": records, "seconds": uptime.saturating_sub(at).as_secs(), "text": text }))
+        .collect();
     Ok(json!({
         "application": &*queries.application_id,
         "address": queries.address.as_ref().map(|(host, port)| authority(host, *port)),
@@ -46,6 +49,7 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "wrong": handle.liveness_failure(),
         "stall": handle.stall().map(|stall| stall.to_string()),
         "waits": waits.collect::<Value>(),
+        "disorder": disorder,
         "blocked": blocked.collect::<Value>(),
         "unreadable": report.unreadable.iter().map(unreadable).collect::<Value>(),
         "at_ms": report.at_ms,

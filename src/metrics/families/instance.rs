@@ -33,7 +33,7 @@ fn snapshot_counters() -> [Metric<MetricsSnapshot>; 15] {
         counter(
             "out_of_order",
             "records",
-            "Records that were written more than max_delay late.",
+            "Records that were written more than max_delay late, or were behind their partition.",
             |c| integer(c.records_out_of_order),
         ),
         counter("fired_timers", "", "Timers that have fired.", |c| {

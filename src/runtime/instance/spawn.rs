@@ -160,6 +160,7 @@ impl Instance {
             let StreamThreads { assembly, .. } = threads;
             assembly.threads_have_ended();
             services.into_iter().for_each(join_service);
+            assembly.blueprint.metrics.disorder().log_due(Duration::MAX);
             let state = assembly.blueprint.state.clone();
             drop(assembly);
             warnings.log_due(Duration::MAX);
@@ -328,6 +329,7 @@ impl StreamThreads {
             log_delays(&b, &mut waits, now.elapsed, &mut check_at);
             summary.step(&b.metrics, b.state.state() == State::Running, now);
             warnings.log_due(now.elapsed);
+            b.metrics.disorder().log_due(now.elapsed);
             #[cfg(feature = "http")]
             b.metrics.record_history(now, self.controls.is_paused());
             if b.stop.requested() {

@@ -6,6 +6,7 @@ mod broker_time;
 mod custom_windows;
 mod cycles;
 mod deduplication;
+mod disorder;
 mod empty_rows;
 mod exceptions;
 mod failover;

@@ -6,6 +6,7 @@
 //! - `time_flow` keeps each clock behind the results that are still held upstream.
 //! - `time_dependence` finds the tasks that a thread must merge by timestamp.
 //! - `deadlines` decides which records advance the clock of a store with timers or a TTL.
+//! - `order_needs` finds the sources whose records must not be behind their partition.
 //! - `changelog_order` orders the changelogs from downstream to upstream, for at-least-once.
 //! - `own_updates` reorders the children of a fork or the topics of a lane.
 //! - `exact_rules` derives the rules that an exact topology applies at run time.
@@ -15,6 +16,7 @@ pub(super) mod deadlines;
 mod exact_rules;
 pub(super) mod flow;
 pub(super) mod keyed_inputs;
+mod order_needs;
 pub(super) mod ordering;
 pub(super) mod own_updates;
 pub(super) mod routes;
@@ -30,11 +32,12 @@ use super::{
     rules::{self, Plan},
     time_flow::TimeFlow,
 };
-use crate::engine::{exact::ExactRules, mutants::is_injected};
+use crate::engine::{disorder::OrderNeed, exact::ExactRules, mutants::is_injected};
 
 /// The results that all tasks of a topology share.
 pub(crate) struct Analysis {
     pub(super) exact_rules: ExactRules,
+    pub(super) order_needs: Vec<(TopicRef, Arc<OrderNeed>)>,
     time: TimeFlow,
     order: OrderPlan,
     clocks: clocks::ClockPlan,
@@ -75,6 +78,7 @@ impl Analysis {
         };
         Self {
             exact_rules,
+            order_needs: order_needs::find(writer),
             time,
             order,
             clocks,

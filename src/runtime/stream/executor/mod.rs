@@ -159,6 +159,7 @@ impl TaskExecutor {
                 self.cx
                     .metrics
                     .add_fired_and_expired(task.graph().deadlines().take_deadline_counts());
+                self.cx.metrics.add_disorder(task.graph(), now.elapsed);
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;

@@ -16,6 +16,8 @@
  * @property {string?} wrong Why the liveness probe fails.
  * @property {string?} stall
  * @property {{for: string, text: string}[]} [waits] Why results are not in the output yet. Earlier versions lack it.
+ * @property {{records: number, seconds: number, text: string}[]} [disorder] For each source, the records that were behind
+ *   their partition, and how long ago the last one was. Earlier versions lack it.
  * @property {{thread: number, seconds: number}[]} blocked Threads whose metrics are stale.
  * @property {{topic: string, partition: number, seconds: number, error: string}[]} unreadable
  * @property {number} at_ms

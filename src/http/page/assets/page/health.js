@@ -91,6 +91,16 @@ function* ofWaits(app) {
   }
 }
 
+/** @type {(app: Application) => Generator<Finding>} It changes the verdict for a minute, but the advice remains. */
+function* ofDisorder(app) {
+  for (const { address, status } of app.reporting) {
+    const place = app.instances.length > 1 ? ` on ${address}` : "";
+    for (const { records, seconds, text } of status.disorder ?? []) {
+      yield finding(seconds < 60 ? "warn" : "run", `${plural(records, "record")} out of order${place}`, text);
+    }
+  }
+}
+
 /** @type {(app: Application, points: Point[]) => Generator<Finding>} */
 function* ofLastMinute(app, points) {
   const reasons = app.reporting.flatMap(({ status }) => Object.entries(status.dropped));
@@ -108,7 +118,8 @@ function* ofLastMinute(app, points) {
 
 /** @type {(app: Application, points: Point[]) => void} */
 export function showHealth(app, points) {
-  const all = [ofInstances, ofTasks, ofConnectors, ofLastMinute, ofWaits].flatMap((find) => [...find(app, points)]);
+  const kinds = [ofInstances, ofTasks, ofConnectors, ofLastMinute, ofDisorder, ofWaits];
+  const all = kinds.flatMap((find) => [...find(app, points)]);
   const findings = Object.keys(VERDICTS).flatMap((severity) => all.filter((found) => found.severity === severity));
   const severity = findings[0]?.severity ?? "run";
   const running = app.instances.filter((instance) => condition(instance).severity === "run").length;

@@ -1,0 +1,116 @@
+//! Counts the source records that are behind their partition, if an operator depends on their order.
+//!
+//! Only a source can see that: after a repartition, the task of the operator receives a mix of all partitions.
+mod jumps;
+mod log;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+};
+
+pub use log::DisorderLog;
+
+use self::jumps::Jumps;
+use super::{RawRecord, TaskContext, warnings::unit_hint};
+
+/// The value of `Disorder::highest` until the time of the partition is known.
+const UNKNOWN: i64 = i64::MIN;
+
+/// What the operators downstream of a source require of its order. All tasks share it.
+#[derive(Debug)]
+pub(crate) struct OrderNeed {
+    /// The topics of the source, with the user's source line.
+    pub(crate) source: String,
+    /// The operator with the lowest tolerance, with the user's source line.
+    pub(crate) operator: String,
+    /// How far a record may be behind without changing a result.
+    pub(crate) tolerance_ms: i64,
+    /// The argument of `Consumed::sort_within`. Records are sorted before they reach the source.
+    pub(crate) sorted_within_ms: Option<i64>,
+    /// Whether the source reads requests, which cannot be sorted.
+    pub(crate) reads_requests: bool,
+    /// Whether the topology promises any order. Otherwise disorder is normal, as in Kafka Streams, and logged at level INFO.
+    pub(crate) is_ordered: bool,
+}
+
+/// Records that were behind their partition by more than the tolerance.
+#[derive(Debug, Default)]
+struct Behind {
+    records: u64,
+    max_ms: i64,
+    /// The position of the record that was furthest behind.
+    furthest: String,
+}
+
+/// Follows the timestamps of one source topic, or of the topics of one pattern, in one task.
+pub(crate) struct Disorder {
+    need: Arc<OrderNeed>,
+    highest: Cell<i64>,
+    /// For a pattern, it replaces `highest`.
+    highest_by_topic: Option<RefCell<BTreeMap<Rc<str>, i64>>>,
+    jumps: Option<Jumps>,
+    /// What no [`DisorderLog`] has collected yet.
+    behind: RefCell<Behind>,
+}
+
+impl Disorder {
+    pub(crate) fn new(need: Arc<OrderNeed>, is_pattern: bool, cx: &TaskContext) -> Self {
+        Self {
+            need,
+            highest: Cell::new(UNKNOWN),
+            highest_by_topic: is_pattern.then(RefCell::default),
+            jumps: cx.exact_rules.is_exact.then(Jumps::default),
+            behind: RefCell::default(),
+        }
+    }
+
+    /// Continues from the time that the partition had reached before the task was opened. Only the first call counts.
+    #[inline]
+    pub(super) fn resume(&self, partition_time: i64) {
+        if self.highest.get() == UNKNOWN {
+            self.highest.set(partition_time);
+        }
+    }
+
+    /// Returns how far the current record is behind its partition, if that exceeds the tolerance.
+    #[inline]
+    pub(super) fn observe(&self, cx: &TaskContext, topic: &Rc<str>, timestamp: i64) -> Option<i64> {
+        if timestamp < 0 {
+            return None;
+        }
+        let highest = match &self.highest_by_topic {
+            None => self.highest.replace(self.highest.get().max(timestamp)),
+            Some(all) => advance_topic(&mut all.borrow_mut(), topic, timestamp),
+        };
+        let behind_ms = highest.max(0) - timestamp;
+        if let Some(jumps) = &self.jumps {
+            jumps.observe(cx, timestamp, behind_ms);
+        }
+        (behind_ms > self.need.tolerance_ms).then_some(behind_ms)
+    }
+
+    #[inline(never)]
+    pub(super) fn count(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, behind_ms: i64) {
+        let mut behind = self.behind.borrow_mut();
+        behind.records += 1;
+        if behind_ms > behind.max_ms {
+            let (topic, hint) = (record.topic.unwrap_or_default(), unit_hint(timestamp));
+            behind.max_ms = behind_ms;
+            behind.furthest = format!(
+                "{topic}-{} offset {} at {timestamp}{hint}",
+                cx.partition(),
+                record.offset
+            );
+        }
+    }
+}
+
+/// Returns the highest timestamp of `topic` before this one.
+#[inline(never)]
+fn advance_topic(all: &mut BTreeMap<Rc<str>, i64>, topic: &Rc<str>, timestamp: i64) -> i64 {
+    let highest = all.entry(topic.clone()).or_insert(-1);
+    std::mem::replace(highest, timestamp.max(*highest))
+}

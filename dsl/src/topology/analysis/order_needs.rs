@@ -1,0 +1,86 @@
+//! Derives how far the records of each source may be behind their partition before a result changes.
+use std::sync::Arc;
+
+use millstream_state::StoreKind;
+
+use crate::{
+    engine::disorder::OrderNeed,
+    topology::{
+        TopicKind, TopicRef, TopologyWriter,
+        node::{Node, children, dependents, reachable, store_owner, timing},
+        operator::{Order, Requests, Span},
+    },
+    window::whole_millis,
+};
+
+/// Returns the need of each source topic whose order matters. The topics of one source share it.
+pub(super) fn find(writer: &TopologyWriter) -> Vec<(TopicRef, Arc<OrderNeed>)> {
+    let mut needs = Vec::new();
+    for (index, node) in writer.nodes.iter().enumerate() {
+        if node.topic_kind() == Some(TopicKind::External)
+            && !node.is_global_source()
+            && let Some(need) = need_of(writer, index).map(Arc::new)
+        {
+            needs.extend(node.source_topics().into_iter().map(|topic| (topic, need.clone())));
+        }
+    }
+    needs
+}
+
+fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
+    let nodes = &writer.nodes;
+    let reached = reachable(source, |n| match restores_order(&nodes[n]) {
+        true => Vec::new(),
+        false => [children(nodes, n), dependents(nodes, n)].concat(),
+    });
+    let tolerance = |n: &usize| {
+        let is_reached = |store: &str| store_owner(nodes, store).is_some_and(|owner| reached.contains(&owner));
+        Some((tolerance_ms(writer, &nodes[*n], is_reached)?, *n))
+    };
+    let (tolerance_ms, operator) = reached.iter().filter_map(tolerance).min()?;
+    let topics = nodes[source].source_topics();
+    let names = Vec::from_iter(topics.iter().map(|topic| format!("`{}`", topic.name())));
+    let site = writer.sites.get(&nodes[source].name).copied().unwrap_or_default();
+    Some(OrderNeed {
+        source: site.append_location(names.join(", ")),
+        operator: writer.name_with_location(operator),
+        tolerance_ms,
+        sorted_within_ms: writer
+            .sort_bounds
+            .get(topics.first()?.name())
+            .copied()
+            .map(whole_millis),
+        reads_requests: reached.iter().any(|n| nodes[*n].operator.requests == Requests::Admits),
+        is_ordered: writer.event_time.ordered,
+    })
+}
+
+/// Whether the node emits only when its clock releases a result. The order of its input then has no effect downstream.
+fn restores_order(node: &Node) -> bool {
+    // The other operators with a fixed span forward some results immediately, or choose among their input by its order.
+    timing(node).is_some_and(|timing| {
+        timing.holds && (node.operator.order == Order::Input || !matches!(timing.span, Span::Fixed(_)))
+    })
+}
+
+/// Returns `None` if no order changes the final results of the node. `is_reached` tells whether the source writes a store.
+fn tolerance_ms(writer: &TopologyWriter, node: &Node, is_reached: impl Fn(&str) -> bool) -> Option<i64> {
+    if node.stores.is_empty() || node.stores_replies() {
+        return None;
+    }
+    if let Some(timing) = timing(node) {
+        return Some(timing.grace_ms);
+    }
+    if node.operator.order == Order::Any {
+        return writer.has_deadlines(node).then_some(0);
+    }
+    // A join finds the row at a record's time in the history of a versioned table. Only the table's own rows must not be late.
+    let stores = writer.stores.iter().filter(|store| node.uses(store));
+    let history_ms = stores.map(|store| match store.spec.kind {
+        StoreKind::Versioned {
+            history_retention_ms, ..
+        } if !is_reached(&store.spec.name) => history_retention_ms,
+        _ => 0,
+    });
+    history_ms.min()
+}

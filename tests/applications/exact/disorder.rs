@@ -1,0 +1,224 @@
+//! Records that are behind their partition are counted and reported, if an operator depends on their order.
+use millstream::{
+    prelude::*,
+    replay::{MemoryInput, Replay, RowOrder},
+};
+
+use super::implied::exact;
+use crate::{
+    support::site::{DAY, TestEnv, topology, unconfirmed_payments},
+    time_warnings::capture_warnings,
+};
+
+const START: i64 = 20_000 * DAY;
+/// Three records are behind: by 400 ms, 3,457 ms and 2 s.
+const TIMES: [i64; 7] = [5_000, 4_600, 5_000, 9_000, 5_543, 7_000, 9_001];
+
+type Stream = KStream<String, i64>;
+
+fn input(builder: &StreamsBuilder) -> Stream {
+    builder.stream::<String, i64>("in")
+}
+
+fn pipe(driver: &TopologyTestDriver, topic: &str, times: &[i64]) {
+    for time in times {
+        driver.pipe_at(topic, "secret".to_owned(), 1_i64, START + time).unwrap();
+    }
+}
+
+fn counted(define: &dyn Fn(&StreamsBuilder)) -> u64 {
+    let driver = TopologyTestDriver::new(&exact(define)).unwrap();
+    pipe(&driver, "in", &TIMES);
+    driver.out_of_order_records()
+}
+
+fn counts(stream: &Stream, grace_ms: u64, emit: EmitStrategy) -> Stream {
+    let windows = stream
+        .group_by_key()
+        .windowed_by(TimeWindows::of(seconds(1)).grace(millis(grace_ms)));
+    crate::support::site::unwindowed(&windows.emit(emit).count())
+}
+
+fn advice(lines: Vec<String>) -> Vec<String> {
+    lines.into_iter().filter(|line| line.contains("sort_within")).collect()
+}
+
+#[test]
+fn operators_that_depend_on_order_count_each_record_behind() {
+    let rekeyed = |b: &StreamsBuilder| input(b).select_key(|_, n| n.to_string());
+    assert_eq!(counted(&|b| unconfirmed_payments(&input(b)).to("out")), 3);
+    assert_eq!(counted(&|b| unconfirmed_payments(&rekeyed(b)).to("out")), 3);
+    assert_eq!(
+        counted(&|b| crate::support::site::recent(&input(b), seconds(1), seconds(9))),
+        3
+    );
+    assert_eq!(
+        counted(&|b| drop(input(b).to_table_with(Materialized::named("rows").ttl(days(1))))),
+        3
+    );
+    assert_eq!(
+        counted(&|b| input(b).join(&b.table::<String, i64>("rows"), |n, _| *n).to("out")),
+        3
+    );
+}
+
+#[test]
+fn copies_and_plain_aggregations_count_nothing() {
+    assert_eq!(counted(&|b| input(b).select_key(|_, n| *n).to("out")), 0);
+    assert_eq!(counted(&|b| drop(input(b).group_by_key().count())), 0);
+    let beside = |b: &StreamsBuilder| {
+        input(b).to("copy");
+        unconfirmed_payments(&b.stream::<String, i64>("other")).to("out");
+    };
+    assert_eq!(counted(&beside), 0);
+}
+
+#[test]
+fn a_grace_period_excuses_the_records_that_it_covers() {
+    let windows =
+        [399, 400, 3_456, 3_457].map(|ms| counted(&|b| counts(&input(b), ms, EmitStrategy::OnWindowClose).to("out")));
+    assert_eq!(windows, [3, 2, 1, 0]);
+    let join = |b: &StreamsBuilder| {
+        let windows = JoinWindows::of(minutes(1)).grace(seconds(3));
+        input(b)
+            .join_stream(&b.stream::<String, i64>("other"), |n, _| *n, windows)
+            .to("out");
+    };
+    assert_eq!(counted(&join), 1);
+}
+
+#[test]
+fn final_results_are_in_order_but_updates_are_not() {
+    let after = |emit| counted(&|b| unconfirmed_payments(&counts(&input(b), 4_000, emit)).to("out"));
+    assert_eq!(
+        [EmitStrategy::OnWindowClose, EmitStrategy::OnWindowUpdate].map(after),
+        [0, 3]
+    );
+}
+
+#[test]
+fn a_versioned_table_excuses_the_stream_but_not_its_own_rows() {
+    let join = |b: &StreamsBuilder, stream: &str, table: &str| {
+        let rows = b.table_with::<String, i64>(table, Materialized::named("versions").versioned(hours(1)));
+        b.stream::<String, i64>(stream).join(&rows, |n, _| *n).to("out");
+    };
+    assert_eq!(counted(&|b| join(b, "in", "other")), 0);
+    assert_eq!(counted(&|b| join(b, "other", "in")), 3);
+}
+
+#[test]
+fn each_topic_of_a_source_has_its_own_time() {
+    for source in [
+        Consumed::<String, i64>::topics(["in-a", "in-b"]),
+        Consumed::pattern("in-.*"),
+    ] {
+        let topology = topology(|b| unconfirmed_payments(&b.stream(source)).to("out"));
+        let driver = TopologyTestDriver::new(&topology).unwrap();
+        pipe(&driver, "in-a", &[9_000]);
+        pipe(&driver, "in-b", &[1_000, 2_000]);
+        assert_eq!(driver.out_of_order_records(), 0);
+        pipe(&driver, "in-a", &[8_000]);
+        assert_eq!(driver.out_of_order_records(), 1);
+    }
+}
+
+#[test]
+fn the_driver_warns_once_for_each_source_with_its_line_and_the_bound() {
+    let builder = StreamsBuilder::exact();
+    let (first, line) = (builder.stream::<String, i64>("in"), line!());
+    unconfirmed_payments(&first.merge(&builder.stream::<String, i64>("other"))).to("out");
+    let lines = advice(capture_warnings(|| {
+        let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+        pipe(&driver, "in", &TIMES);
+        pipe(&driver, "other", &[10_000, 10_000 - 700 * DAY]);
+        driver.finish().unwrap();
+        pipe(&driver, "in", &[9_000]);
+    }));
+    assert_eq!(lines.len(), 2, "{lines:#?}");
+    let place = format!("`in` (at {}:{line}:", file!());
+    for part in [
+        &place,
+        "3457 ms",
+        ".sort_within(millis(3500))",
+        "unconfirmed",
+        "count=3 ",
+        "in-0 offset 4 ",
+    ] {
+        assert!(lines[0].contains(part), "{part}: {}", lines[0]);
+    }
+    assert!(
+        lines[1].contains("days(700)") && lines[1].contains("wrong timestamps"),
+        "{}",
+        lines[1]
+    );
+    assert!(!lines.concat().contains("secret"));
+}
+
+#[test]
+fn a_replay_counts_and_warns_once_for_all_partitions() {
+    let topology = exact(|b| unconfirmed_payments(&input(b)).to("out"));
+    let run = |order| {
+        let rows = TIMES
+            .into_iter()
+            .flat_map(|time| (0..20).map(move |key| (key.to_string(), 1_i64, START + time)));
+        let replay = Replay::new(&topology).partitions(3).threads(2).state_in_memory(true);
+        let mut count = 0;
+        let input = MemoryInput::new(Vec::from_iter(rows)).row_order(order);
+        let lines = capture_warnings(|| count = replay.input("in", input).run().unwrap().out_of_order);
+        (count, advice(lines))
+    };
+    let (count, lines) = run(RowOrder::Arrival);
+    assert!(
+        count == 60 && lines.len() == 1 && lines[0].contains("millis(3500)"),
+        "{count} {lines:#?}"
+    );
+    assert_eq!(run(RowOrder::Sort), (0, Vec::new()));
+}
+
+fn sorted(bound_ms: u64) -> Topology {
+    let source = Consumed::<String, i64>::topic("in").sort_within(millis(bound_ms));
+    exact(|b| unconfirmed_payments(&b.stream(source)).to("out"))
+}
+
+/// The last record is 3,457 ms behind, and 2,457 ms behind the latest that a bound of a second has released.
+const BEYOND_A_SECOND: [i64; 5] = [7_000, 6_500, 8_000, 9_000, 5_543];
+
+#[test]
+fn a_bound_that_is_too_short_is_part_of_the_advice() {
+    let run = |bound_ms| {
+        let driver = TopologyTestDriver::new(&sorted(bound_ms)).unwrap();
+        pipe(&driver, "in", &BEYOND_A_SECOND);
+        let lines = advice(capture_warnings(|| driver.finish().unwrap()));
+        (driver.out_of_order_records(), lines)
+    };
+    let (count, lines) = run(1_000);
+    assert!(
+        count == 1 && lines.len() == 1 && lines[0].contains("millis(3500)"),
+        "{count} {lines:#?}"
+    );
+    assert_eq!(run(3_500), (0, Vec::new()));
+}
+
+#[tokio::test]
+async fn an_application_counts_a_record_beyond_the_bound_once() {
+    let env = TestEnv::new(&["in", "out"], 1);
+    env.write("in", BEYOND_A_SECOND.map(|time| ("ann", 1, START + time)));
+    let app = env.start(env.app(), sorted(1_000)).await;
+    app.finish(env.time_left()).await.unwrap();
+    assert_eq!(app.metrics().records_out_of_order, 1);
+    env.close(app).await.unwrap();
+}
+
+#[test]
+fn requests_are_not_advised_to_sort() {
+    let topology = topology(|b| {
+        b.event_time(EventTime::ordered());
+        let requests = b.requests::<String, i64>("in", "out");
+        requests
+            .process_keyed("seen", |_: &mut i64, _, out| out.emit(1_i64))
+            .reply();
+    });
+    let lines = capture_warnings(|| pipe(&TopologyTestDriver::new(&topology).unwrap(), "in", &TIMES));
+    let is_advised = lines.iter().any(|line| line.contains("requests cannot be sorted"));
+    assert!(is_advised && !lines.concat().contains("sort_within"), "{lines:#?}");
+}
