@@ -273,6 +273,10 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// that was valid at the record's timestamp, and out-of-order updates do not overwrite newer ones. The table must
     /// be named and is never cached. Kafka Streams: `Stores.persistentVersionedKeyValueStore`.
     ///
+    /// An update from before the history retention is dropped as late. An exact topology drops it only if its key has a
+    /// later version, so a snapshot with old timestamps loads completely. A tombstone counts as a version for at least
+    /// the history retention. After that, its key can be forgotten, and any update then creates it again.
+    ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;

@@ -48,7 +48,8 @@ impl<K: 'static, V: 'static> Handle for VersionedKeyValueStore<K, V> {
 impl<K, V> VersionedKeyValueStore<K, V> {
     /// Writes a version, or a tombstone with `None`, valid from `timestamp` (milliseconds since the epoch). Returns the
     /// timestamp until which this version is valid, or -1 if it is the latest version. Returns `i64::MIN` if the write
-    /// was rejected because `timestamp` is older than the history retention.
+    /// was rejected because `timestamp` is older than the history retention. An exact topology rejects it only if the
+    /// key also has a later version.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -74,7 +75,7 @@ impl<K, V> VersionedKeyValueStore<K, V> {
         Ok(end)
     }
     /// Deletes the key as of `timestamp` and returns the version that was valid then. Returns `None` and does nothing
-    /// if `timestamp` is outside the history retention.
+    /// if [`put`](Self::put) rejects `timestamp` as too old.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -199,8 +199,10 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     context.exact_rules = data.analysis.exact_rules.clone();
     if data.event_time.exact {
         let stores = members.iter().flat_map(|n| &data.nodes[*n].stores);
-        let versioned = stores.filter_map(|store| context.state().versioned(store));
-        versioned.for_each(|store| store.keep_tombstones());
+        for store in stores.filter_map(|store| context.state().versioned(store)) {
+            store.keep_tombstones();
+            store.keep_newest_versions();
+        }
     }
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);

@@ -509,6 +509,23 @@ impl Core {
         })
     }
 
+    /// Like `admit`, for [`log_with_headers`](Self::log_with_headers).
+    pub(crate) fn admit_with_headers(
+        &self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> Result<bool> {
+        if !self.spec.logging || key.len() + value.map_or(0, <[u8]>::len) <= Admission::UNCHECKED_BYTES {
+            return Ok(false);
+        }
+        self.handle_admission(
+            self.logger
+                .admit(self.index, key, value, Some(timestamp), Some(headers))?,
+        )
+    }
+
     /// Like `admit`, for [`log_untimed`](Self::log_untimed).
     pub(crate) fn admit_untimed(&self, key: &[u8], value: &[u8], headers: Option<&Headers>) -> Result<bool> {
         if !self.spec.logging || key.len() + value.len() <= Admission::UNCHECKED_BYTES {

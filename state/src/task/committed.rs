@@ -20,7 +20,7 @@ use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
 use crate::stores::time_index::NOT_STORED;
 use crate::stores::transfer::unstaged;
-use crate::stores::versioned::{Retention, Rows, rekey};
+use crate::stores::versioned::{OLD_ROW, Retention, Rows, Version, rekey};
 use crate::stores::{record_buffer, suppress};
 use crate::task::indexing::{IndexWriter, index_pairs};
 use crate::task::load::BulkLoad;
@@ -520,16 +520,18 @@ fn restore_versions(
     let mut row = Vec::new();
     for record in records {
         max_timestamp_ms = max_timestamp_ms.max(record.timestamp);
-        if !rekey::filter_restored_record(record, retention.history_start(max_timestamp_ms), &mut table) {
-            continue;
-        }
         let mut rows = Rows {
             store: &spec.name,
             database: &*database,
             table: &mut table,
             retention,
         };
-        rows.put(record.key, record.value, record.timestamp, &mut row)?;
+        let (from, value) = (record.timestamp, record.value);
+        if record.headers.is_some_and(|headers| headers.last(OLD_ROW).is_some()) {
+            rows.put_old(record.key, Version { from, value }, max_timestamp_ms);
+        } else if rekey::filter_restored_record(record, retention.history_start(max_timestamp_ms), rows.table) {
+            rows.put(record.key, value, from, &mut row)?;
+        }
     }
     let end = retention.expired_below(max_timestamp_ms);
     database.apply(&mut |batch| {

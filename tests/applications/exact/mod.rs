@@ -13,6 +13,7 @@ mod failover;
 mod foreign_joins;
 mod implied;
 mod lagging;
+mod old_rows;
 mod own_results;
 mod partitions;
 mod pending_timers;

@@ -21,6 +21,10 @@ pub(crate) const NOT_PUT: i64 = i64::MIN;
 /// What `put` returns if the version is the newest, so that its validity has no end.
 pub(crate) const VALID_TO_UNDEFINED: i64 = -1;
 
+/// The changelog header of a version that has become the newest of its key, although it is older than the history
+/// retention. Restoration drops other records of that age.
+pub(crate) const OLD_ROW: &str = "millstream-old-row";
+
 /// The maximum number of deletion markers that one put reclaims. Reclaiming a whole segment would stall the put.
 const MARKERS_PER_PUT: usize = 16;
 
@@ -84,6 +88,7 @@ pub struct VersionedStore {
     reclaimed: RefCell<ReclaimProgress>,
     row: Cell<Vec<u8>>,
     keeps_tombstones: Cell<bool>,
+    keeps_newest_versions: Cell<bool>,
     withdraws_later_versions: Cell<bool>,
 }
 
@@ -105,6 +110,7 @@ impl VersionedStore {
             reclaimed: RefCell::default(),
             row: Cell::default(),
             keeps_tombstones: Cell::new(false),
+            keeps_newest_versions: Cell::new(false),
             withdraws_later_versions: Cell::new(false),
         }
     }
@@ -124,6 +130,13 @@ impl VersionedStore {
     #[doc(hidden)]
     pub fn keep_tombstones(&self) {
         self.keeps_tombstones.set(true);
+    }
+
+    /// Keeps the newest version of each key, however old, and makes it the key's last changelog record. Kafka Streams drops
+    /// any version before the history retention, and lets compaction keep the one that has arrived last.
+    #[doc(hidden)]
+    pub fn keep_newest_versions(&self) {
+        self.keeps_newest_versions.set(true);
     }
 
     /// Makes a tombstone also remove the later versions of its key. That is not logged, so the store must have no changelog.
@@ -148,6 +161,9 @@ impl VersionedStore {
             self.core.check_writable()?;
             self.with_rows(|rows| rows.remove_after(key, timestamp))?;
         }
+        if self.keeps_newest_versions.get() && self.has_expired(timestamp) {
+            return self.put_old(key, value, timestamp);
+        }
         // The first tombstone removes the version, and the second stays. Both are logged, so restoration needs no setting.
         if value.is_none()
             && self.keeps_tombstones.get()
@@ -155,7 +171,33 @@ impl VersionedStore {
         {
             self.put_once(key, None, timestamp, context)?;
         }
-        self.put_once(key, value, timestamp, context)
+        let valid_to = self.put_once(key, value, timestamp, context)?;
+        if valid_to != VALID_TO_UNDEFINED
+            && self.keeps_newest_versions.get()
+            && let (newest, Some(since)) = self.newest(key)?
+        {
+            let value = newest.as_ref().map(|row| &*row.value);
+            self.core.log(key, value, since, &Headers::new())?;
+        }
+        Ok(valid_to)
+    }
+
+    /// Adds a version from before the history retention, unless its key has a later one.
+    fn put_old(&self, key: &[u8], value: Option<&[u8]>, from: i64) -> Result<i64> {
+        self.core.check_writable()?;
+        if from < 0 || self.newest(key)?.1 > Some(from) {
+            return Ok(NOT_PUT);
+        }
+        let (headers, max_timestamp_ms) = (Headers::new(), self.core.max_timestamp_ms());
+        headers.add(OLD_ROW, None);
+        self.core.admit_with_headers(key, value, from, &headers)?;
+        self.with_rows(|rows| {
+            rows.put_old(key, Version { from, value }, max_timestamp_ms);
+            Ok(())
+        })?;
+        self.core.log_with_headers(key, value, from, &headers)?;
+        self.reclaim(max_timestamp_ms)?;
+        Ok(VALID_TO_UNDEFINED)
     }
 
     #[inline]

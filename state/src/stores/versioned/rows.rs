@@ -131,6 +131,18 @@ impl Rows<'_> {
         Ok(VALID_TO_UNDEFINED)
     }
 
+    /// Replaces the newest version with one from before the history retention. Its predecessor has thus expired. A deletion
+    /// is kept for one history retention from `max_timestamp_ms`, so that an older version that follows cannot revive the key.
+    pub(crate) fn put_old(&mut self, key: &[u8], version: Version<'_>, max_timestamp_ms: i64) {
+        let mut row = Vec::new();
+        version.encode(&mut row);
+        self.table.put(&newest_key(key), Some(&row), -1);
+        if version.value.is_none() {
+            let marker = marker_key(self.retention.segment(max_timestamp_ms), key);
+            self.table.put(&marker, Some(&[]), -1);
+        }
+    }
+
     /// Handles a deletion at exactly the timestamp of the newest version. As in Kafka Streams, that version is removed
     /// entirely. If an earlier deletion precedes it, that deletion becomes the newest version again. If a value
     /// precedes it, this changes nothing and returns `false`, and the caller stores the deletion as usual.
