@@ -285,7 +285,8 @@ impl Core {
     /// Processes what waits for sorted sources, as in [`Sorting::complete`].
     fn complete_sorted(&self, time: Option<i64>, wall_ms: i64) -> Result<()> {
         let Some(sorting) = &self.sorting else { return Ok(()) };
-        sorting.borrow_mut().complete(time, wall_ms);
+        let today_ms = self.graph.context.earliest_now_ms.get();
+        sorting.borrow_mut().complete(time, wall_ms, today_ms);
         self.process_sorted(sorting).inspect_err(|_| self.capture.abort_step())
     }
 

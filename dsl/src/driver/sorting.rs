@@ -62,9 +62,12 @@ impl Sorting {
         self.held.insert(position, (index, record, timestamp));
     }
 
-    /// Stops waiting for records up to `time` on the sources that have been idle for their bound at `wall_ms`.
-    pub(super) fn complete(&mut self, time: Option<i64>, wall_ms: i64) {
-        let newest = self.sources.iter().map(|source| source.newest_ms).max();
+    /// Stops waiting for records up to `time` on the sources that have been idle for their bound at `wall_ms`. The default is the
+    /// highest timestamp that is not ahead of the wall clock, which is at least `today_ms`.
+    pub(super) fn complete(&mut self, time: Option<i64>, wall_ms: i64, today_ms: i64) {
+        let times = self.sources.iter().map(|source| source.newest_ms);
+        let times = times.chain(self.held.keys().map(|(time, ..)| *time));
+        let newest = times.filter(|time| *time <= wall_ms.max(today_ms)).max();
         let time = time.or(newest).unwrap_or(-1);
         for source in &mut self.sources {
             if source.bound_ms > 0 && wall_ms >= source.active_ms.saturating_add(source.bound_ms) {

@@ -183,7 +183,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         let make_source = source_factory::<Option<K>, Option<V>>(
             Arc::new(OptionSerde::new(key.clone())),
             Arc::new(OptionSerde::new(value.clone())),
-            nullable_extractor(consumed.extractor.clone(), &key, &value),
+            nullable_extractor(consumed, &key, &value),
         );
         Self {
             store,
@@ -322,14 +322,16 @@ impl StreamsBuilder {
 }
 
 /// Adapts a table's timestamp extractor to nullable keys and values. If the key or value is null and its type cannot
-/// represent null, the extractor is not called, and the record's own timestamp is used.
+/// represent null, the extractor is not called, and the record's own timestamp is used. That is another clock than the
+/// extractor's, so a sorted table uses the partition time, which keeps a tombstone after all earlier rows.
 fn nullable_extractor<K: 'static, V: 'static>(
-    extractor: TimestampExtractor<K, V>,
+    consumed: &Consumed<K, V>,
     key: &SharedSerde<K>,
     value: &SharedSerde<V>,
 ) -> TimestampExtractor<Option<K>, Option<V>> {
     let (key_serde, value_serde) = (key.clone(), value.clone());
-    match extractor {
+    let is_sorted = consumed.sort_bound.is_some();
+    match consumed.extractor.clone() {
         TimestampExtractor::Record => TimestampExtractor::Record,
         TimestampExtractor::LogAndSkip => TimestampExtractor::LogAndSkip,
         TimestampExtractor::PartitionTime => TimestampExtractor::PartitionTime,
@@ -352,6 +354,7 @@ fn nullable_extractor<K: 'static, V: 'static>(
                         timestamp: input.timestamp,
                         partition_time: input.partition_time,
                     }),
+                    _ if is_sorted => input.partition_time.max(0),
                     _ => input.timestamp,
                 }
             })

@@ -26,8 +26,8 @@ use std::time::Duration;
 /// `close_when_idle`, or with slack on live input, the promise also advances with the clock. In a topic that a source
 /// connector fills, it never passes the source's watermark.
 ///
-/// In an exact topology, a partition is not idle while its own timestamps advance, and an idle one promises at most the
-/// wall clock. An instance whose clock is slow therefore delays results by as much. Neither rule is needed with broker
+/// In an exact topology, a partition is not idle while its own timestamps advance, and a timestamp counts for an idle one
+/// only once the wall clock has reached it. An instance whose clock is slow therefore delays results by as much. Neither rule is needed with broker
 /// timestamps.
 ///
 /// Under at-least-once, records that are repeated after a failure are processed out of order.

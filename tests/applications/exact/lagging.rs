@@ -104,6 +104,32 @@ async fn old_records_do_not_hold_the_clock() {
 }
 
 #[tokio::test]
+async fn timestamps_in_seconds_do_not_hold_the_clock() {
+    let env = environment(1);
+    let _app = start(&env, "shop", |b| both(b).to("out")).await;
+    waits_only_briefly_for(&env, |n| ago(DAY) / 1_000 + n).await;
+}
+
+#[tokio::test]
+async fn a_source_that_is_steadily_behind_recovers_from_a_pause() {
+    let env = environment(1);
+    let app = start(&env, "shop", |b| both(b).to("out")).await;
+    let write_for = async |steps, is_paused: bool| {
+        for n in 0..steps {
+            env.write("in", [("a", n, now_ms())]);
+            env.write("other", Some(("b", n, now_ms() - 3_000)).filter(|_| !is_paused));
+            sleep(millis(50)).await;
+        }
+        app.metrics().records_out_of_order
+    };
+    write_for(20, false).await;
+    write_for(50, true).await;
+    let late = write_for(80, false).await;
+    assert!(late > 0);
+    assert_eq!(write_for(40, false).await, late);
+}
+
+#[tokio::test]
 async fn a_table_row_from_a_fast_clock_makes_no_payment_late() {
     let env = environment(3);
     let enrich = |builder: &StreamsBuilder| {
@@ -113,7 +139,8 @@ async fn a_table_row_from_a_fast_clock_makes_no_payment_late() {
     let app = start(&env, "sales", enrich).await;
     env.write("other", [("unrelated", 0, now_ms() + 50_000)]);
     sleep(seconds(3)).await;
-    env.write("in", (0..20).map(|n| (n.to_string(), n, now_ms())));
+    // No record has reached the time of these, although the wall clock has.
+    env.write("in", (0..20).map(|n| (n.to_string(), n, now_ms() - 10_000)));
     assert_eq!(counted(&env, &app).await, 20);
 }
 

@@ -218,6 +218,49 @@ async fn a_retention_below_twice_the_bound_is_rejected() {
 }
 
 #[test]
+fn a_tombstone_keeps_its_place_among_rows_with_an_event_time() {
+    let define = |builder: &StreamsBuilder| {
+        let rows = builder.table(source(Some(5_000)).event_time(|time| *time));
+        rows.to_stream().map_values(|row| row.unwrap_or(-1)).to("out");
+    };
+    let driver = TopologyTestDriver::new(&exact(define).unwrap()).unwrap();
+    for (row, written_at) in [
+        (Some(0_i64), 12_000),
+        (None, 13_000),
+        (Some(1_500), 13_500),
+        (Some(1_000), 14_000),
+    ] {
+        driver.pipe_at("in", "a".to_owned(), row, written_at).unwrap();
+    }
+    driver.finish().unwrap();
+    assert_eq!(by_key(driver.read("out").unwrap())["a"], [0, -1, 1_000, 1_500]);
+}
+
+#[test]
+fn the_driver_lets_a_record_from_a_fast_clock_wait() {
+    let define = |builder: &StreamsBuilder| {
+        builder
+            .stream(source(Some(2_000)))
+            .merge(&builder.stream("other"))
+            .to("out")
+    };
+    let topology = exact(define).unwrap();
+    let driver = TopologyTestDriver::builder(&topology)
+        .initial_wall_clock_ms(start())
+        .build()
+        .unwrap();
+    for (topic, ahead_ms) in [("other", 50_000), ("in", 3_000)] {
+        driver
+            .pipe_at(topic, "a".to_owned(), ahead_ms, start() + ahead_ms)
+            .unwrap();
+        driver.advance_wall_clock(seconds(3)).unwrap();
+    }
+    assert_eq!(by_key(driver.read("out").unwrap())["a"], [3_000]);
+    driver.advance_wall_clock(seconds(44)).unwrap();
+    assert_eq!(by_key(driver.read("out").unwrap())["a"], [50_000]);
+}
+
+#[test]
 fn windows_need_no_grace_period_if_all_their_sources_are_sorted() {
     let count = |other: Consumed<String, i64>| {
         exact(|builder| {

@@ -212,7 +212,7 @@ impl Input {
 
     fn reposition(&mut self, offset: i64, epoch: Option<i32>, logs: &mut TaskLogs) {
         if Some(offset) <= self.position {
-            self.order.forget_offsets();
+            self.order.forget_offsets(&self.partition);
         }
         (self.position, self.absence) = (Some(offset), None);
         (self.log.epoch, self.log.origin) = (epoch.map(|epoch| (offset, epoch)), Origin::Chosen);

@@ -318,7 +318,7 @@ impl Input {
     /// Discards a position that is no longer in the log, so that the reset policy applies.
     pub(crate) fn forget_position(&mut self) {
         self.clear_buffer();
-        self.order.forget_offsets();
+        self.order.forget_offsets(&self.partition);
         let position = self.position.take();
         self.last_valid_position = position.or(self.last_valid_position);
         if position.is_none() && matches!(self.reset, OffsetReset::ByDuration(_)) {

@@ -5,7 +5,7 @@
 //! Tasks share the highest time they have seen through their offset metadata. The order thus depends neither on the
 //! instances' clocks nor on the age of the data, and an unreadable partition is never mistaken for an idle one.
 //!
-//! In an exact topology T is at most the wall clock, so that a producer with a fast clock makes no other one late.
+//! In an exact topology a time counts only once the wall clock has reached it, so that a fast clock makes no other record late.
 //!
 //! Two kinds of topic can lag by more than `max_delay`, and have their own horizons. That of a source connector never
 //! exceeds the watermark that the connector has committed. That of a sorted source is delayed by its bound.
@@ -138,8 +138,10 @@ impl HorizonTracker {
             if self.unordered_bounds.is_none() {
                 self.unordered_bounds = Some(self.fetch_unordered_bounds(admin).inspect_err(warn).unwrap_or_default());
             }
-            self.probe(now.elapsed);
+            self.probe(now);
         }
+        let defers = self.distrusts_producers() && !self.stop.is_finishing();
+        self.shared.release_future_times(defers, now.wall_ms);
         let listens = self.max_delay.is_short() && now.elapsed >= self.listen_at;
         if (listens && self.shared.poll_time_after(self.max_seen_ms)) || is_regular {
             self.choose_next_time(admin, now);
@@ -211,7 +213,7 @@ impl HorizonTracker {
     }
 
     /// Fetches the group's committed offsets. Their metadata has the highest event time that each task has seen.
-    fn probe(&mut self, now: Duration) {
+    fn probe(&mut self, Now { elapsed: now, wall_ms }: Now) {
         while let Some((_, response)) = self.group.poll() {
             self.probe_at = Some(now + PROBE_INTERVAL - INTERVAL);
             match response {
@@ -219,7 +221,7 @@ impl HorizonTracker {
                     offsets
                         .iter()
                         .filter_map(|o| time_seen(&o.metadata))
-                        .for_each(|time| self.shared.observe_time(time));
+                        .for_each(|time| self.shared.observe_time(time, wall_ms));
                     self.warn_of_unread_unordered_topics(&offsets);
                     self.follow_warm_start(&offsets);
                 }
@@ -294,11 +296,7 @@ impl HorizonTracker {
         let idle = settings
             .idle_delay()
             .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
-        let target = live.into_iter().chain(idle).fold(max_seen_ms, i64::max);
-        match self.distrusts_producers() && !self.stop.is_finishing() {
-            true => target.min(now.wall_ms),
-            false => target,
-        }
+        live.into_iter().chain(idle).fold(max_seen_ms, i64::max)
     }
 
     /// Returns whether a producer may be behind, or have a fast clock, without making any record late.

@@ -1,7 +1,7 @@
 //! Passes event times from the stream threads to the `HorizonTracker`, and horizons back.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
@@ -17,6 +17,8 @@ use crate::{
         order::{Horizon, IdleCheck},
     },
 };
+
+const MAX_FUTURE_TIMES: usize = 4_096;
 
 /// The current horizons. Each source partition is covered by exactly one of them.
 #[derive(Default)]
@@ -53,6 +55,9 @@ impl Horizons {
 
 pub(crate) struct SharedHorizon {
     max_seen_ms: AtomicI64,
+    /// Whether a time that is ahead of the wall clock is kept in `future_times` until it is due.
+    defers_future_times: AtomicBool,
+    future_times: Mutex<BTreeSet<i64>>,
     current: Mutex<Arc<Horizons>>,
     tracker: Arc<dyn Waker>,
     /// Whether the next new time wakes the tracker.
@@ -67,6 +72,8 @@ impl SharedHorizon {
     pub(in crate::runtime) fn new(tracker: Arc<dyn Waker>) -> Self {
         Self {
             max_seen_ms: AtomicI64::new(-1),
+            defers_future_times: AtomicBool::new(true),
+            future_times: Mutex::default(),
             current: Mutex::default(),
             tracker,
             is_awaited: AtomicBool::new(false),
@@ -82,7 +89,33 @@ impl SharedHorizon {
             .insert(index, waker);
     }
 
-    pub(in crate::runtime) fn observe_time(&self, time: i64) {
+    pub(in crate::runtime) fn observe_time(&self, time: i64, wall_ms: i64) {
+        if time <= wall_ms || !self.defers_future_times.load(SeqCst) {
+            return self.advance_to(time);
+        }
+        let mut times = self.future_times.lock().unwrap_or_else(PoisonError::into_inner);
+        times.insert(time);
+        // Keeping the highest is enough to release every record in the end.
+        if times.len() > MAX_FUTURE_TIMES
+            && let Some(&second) = times.iter().nth_back(1)
+        {
+            times.remove(&second);
+        }
+    }
+
+    /// Lets the future times count that are due, or all if they are no longer deferred.
+    pub(super) fn release_future_times(&self, defers: bool, wall_ms: i64) {
+        self.defers_future_times.store(defers, SeqCst);
+        let mut times = self.future_times.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(time) = times
+            .extract_if(..=if defers { wall_ms } else { i64::MAX }, |_| true)
+            .last()
+        {
+            self.advance_to(time);
+        }
+    }
+
+    fn advance_to(&self, time: i64) {
         if self.max_seen_ms.fetch_max(time, SeqCst) < time && self.is_awaited.swap(false, SeqCst) {
             self.tracker.wake();
         }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     clock::millis,
     cluster::{self, Admin, Isolation},
-    dsl::engine::Topology,
+    dsl::engine::{Topology, repeats},
     runtime::REQUEST_TIMEOUT,
 };
 
@@ -69,9 +69,20 @@ fn with_short_retention(admin: &mut dyn Admin, topology: &Topology) -> Vec<Strin
                 .ok()?
                 .pop()?
         };
-        let (retention_ms, needed_ms) = (setting("retention.ms")?.parse().ok()?, millis(*bound).saturating_mul(2));
-        let expires = (0..needed_ms).contains(&retention_ms)
-            && setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
+        let (needed_ms, policy) = (millis(*bound).saturating_mul(2), setting("cleanup.policy"));
+        let mut below_needed = |name| setting(name)?.parse().ok().filter(|ms| (0..needed_ms).contains(ms));
+        // This is no error, because compaction never touches the newest segment, where waiting records usually are.
+        if policy.as_ref().is_some_and(|policy| policy.contains("compact"))
+            && below_needed("min.compaction.lag.ms").is_some()
+        {
+            let message = format!(
+                "{topic}: compaction can remove a row that waits for sort_within({bound:?}), which a restart then misses; set \
+                 min.compaction.lag.ms to at least {needed_ms}"
+            );
+            repeats::warn(&message, "at start-up".to_owned());
+        }
+        let retention_ms: i64 = below_needed("retention.ms")?;
+        let expires = policy.is_none_or(|policy| policy.contains("delete"));
         expires.then(|| {
             format!(
                 "{topic}: with retention.ms={retention_ms}, records can be deleted while they wait for sort_within({bound:?}); \

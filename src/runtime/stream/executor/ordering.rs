@@ -20,12 +20,12 @@ const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
 
 impl TaskExecutor {
     /// Passes the role of a version to its tasks. Returns whether one has taken a step.
-    fn follow_role(&self, manager: &mut TaskManager) -> Result<bool> {
+    fn follow_role(&self, manager: &mut TaskManager, now: Now) -> Result<bool> {
         let Some(instruction) = self.cx.role.as_ref().map(|role| role.instruction()) else {
             return Ok(false);
         };
         if let Step::Drain { clock, .. } = instruction.step {
-            self.cx.updater.horizon.observe_time(clock);
+            self.cx.updater.horizon.observe_time(clock, now.wall_ms);
         }
         let mut has_changed = false;
         for (task, readiness) in manager.runnable().slots.range(..).filter_map(|(_, task)| task) {
@@ -71,8 +71,8 @@ impl TaskExecutor {
                 horizon.apply(task, shared, config.buffered_records, now)? && !self.cx.stop.is_paused();
             let progress = task.take_order_progress();
             let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
-            if let Some(seen) = progress.newly_seen_ms.max(announced_ms) {
-                shared.observe_time(seen);
+            for seen in progress.newly_seen_ms.into_iter().chain(announced_ms) {
+                shared.observe_time(seen, now.wall_ms);
             }
             publishes |= progress.newly_seen_ms.is_some();
             add(&self.cx.metrics.records_out_of_order, progress.late_records);
@@ -82,7 +82,7 @@ impl TaskExecutor {
                 publishes |= config.exactly_once();
             }
         }
-        work.made_progress |= self.follow_role(manager)?;
+        work.made_progress |= self.follow_role(manager, now)?;
         work.wake_by(now.elapsed + MARKER_INTERVAL);
         Ok(publishes.then(|| now.elapsed + PUBLISH_WITHIN))
     }

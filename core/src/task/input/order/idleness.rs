@@ -1,6 +1,6 @@
 //! Decides whether a source partition is idle, or only behind the others. The horizon applies to an idle one alone.
 //!
-//! A partition is active while its highest timestamp advances. One that the clock has already passed, such as a table with
+//! A partition is active while its highest timestamp advances. One that the clock has left far behind, such as a table with
 //! creation times or a feed that is always hours late, counts only while it catches up.
 
 use std::time::Duration;
@@ -9,6 +9,9 @@ use crate::clock::millis;
 
 /// The records within the bound of a sorted partition keep it active for this many waits, even if its time stalls.
 const WAITS_WITHOUT_ADVANCE: u32 = 10;
+
+/// After a pause, the clock waits for a partition to make up this distance, even if it only keeps pace with real time.
+pub(super) const RECOVERABLE_MS: i64 = 300_000;
 
 /// How the end offsets of the current horizons were found.
 #[doc(hidden)]
@@ -29,13 +32,15 @@ pub(super) struct Activity {
     newest_ms: i64,
     advanced_at: Option<Duration>,
     active_at: Option<Duration>,
-    /// How close the partition has come to real time since the clock has passed it.
+    /// How close the partition has come to real time since the clock has left it far behind.
     least_lag_ms: Option<i64>,
     /// Whether a sorted partition has had a record within its bound since the last check.
     pub(super) has_timely_record: bool,
     pub(super) is_active: bool,
     /// How long the partition's time had stalled when it was last taken for idle.
     pub(super) pause: Duration,
+    /// How long it may do so.
+    pub(super) wait: Duration,
 }
 
 impl Activity {
@@ -51,6 +56,7 @@ impl Activity {
         lookup: Duration,
         now: Duration,
     ) -> bool {
+        self.wait = wait;
         let is_first = self.advanced_at.is_none();
         let quiet = now.saturating_sub(*self.advanced_at.get_or_insert(now));
         if !self.is_active {
@@ -60,8 +66,8 @@ impl Activity {
         let is_timely =
             std::mem::take(&mut self.has_timely_record) && quiet < wait.saturating_mul(WAITS_WITHOUT_ADVANCE);
         let lag_ms = millis(now) - newest_ms;
-        if newest_ms > complete_ms || complete_ms < 0 {
-            if has_advanced || is_timely || is_first {
+        if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 {
+            if has_advanced || is_timely || (is_first && (newest_ms > complete_ms || complete_ms < 0)) {
                 (self.active_at, self.least_lag_ms) = (Some(now), None);
             }
         } else if has_advanced && lag_ms.saturating_add(millis(wait)) < *self.least_lag_ms.get_or_insert(lag_ms) {
@@ -97,10 +103,11 @@ mod tests {
     fn partition_that_advances_is_active_at_any_pace() {
         assert_eq!(active_checks(0, |n| 1 + n / 9), 600);
         assert_eq!(active_checks(0, |_| 1), 10);
+        assert_eq!(active_checks(200_000, |n| 1 + 100 * n), 600);
     }
 
     #[test]
-    fn passed_partition_is_active_only_while_it_catches_up() {
+    fn partition_far_behind_the_clock_is_active_only_while_it_catches_up() {
         assert_eq!(active_checks(1 << 40, |n| 100 * n), 0);
         assert_eq!(active_checks(1 << 40, |n| 500 * (n / 5)), 0);
         assert!(active_checks(1 << 40, |n| 300 * n) > 590);

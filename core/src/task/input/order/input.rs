@@ -9,7 +9,7 @@ use super::{
     source::{Scan, Source},
 };
 use crate::{
-    cluster::RecordBatch,
+    cluster::{RecordBatch, TopicPartition},
     dsl::engine::TaskGraph,
     error::Result,
     task::{
@@ -61,9 +61,9 @@ impl InputOrder {
     }
 
     /// Handles a log that no longer has the records that were read.
-    pub(in crate::task::input) fn forget_offsets(&mut self) {
+    pub(in crate::task::input) fn forget_offsets(&mut self, partition: &TopicPartition) {
         if let Self::Source(source) = self {
-            source.sorter.iter_mut().for_each(|sorter| sorter.detach());
+            source.sorter.iter_mut().for_each(|sorter| sorter.detach(partition));
         }
     }
 

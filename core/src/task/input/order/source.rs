@@ -3,7 +3,12 @@
 
 use std::{rc::Rc, time::Duration};
 
-use super::{ChunkStore, IdleCheck, Stamp, idleness::Activity, milestone::Milestone, sorting::Sorter};
+use super::{
+    ChunkStore, IdleCheck, Stamp,
+    idleness::{Activity, RECOVERABLE_MS},
+    milestone::Milestone,
+    sorting::Sorter,
+};
 use crate::{
     clock::millis,
     dsl::engine::{TopicRef, Topology},
@@ -15,6 +20,7 @@ use crate::{
 const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for a partition's first timestamp. It ignores the wall clock, because tests often use an unrelated clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
+const YEAR_2001_MS: i64 = 978_307_200_000;
 /// A clock that is further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal.
 const MAX_SKEW_MS: i64 = 1_000;
 /// A partition that delays results by this much, for as long, is reported.
@@ -63,7 +69,9 @@ pub(in crate::task::input) struct Source {
     pub(super) late_records: (u64, i64),
     /// The most by which one of them was behind `complete`, and behind the wall clock.
     pub(super) delay_ms: i64,
-    pub(super) age_ms: i64,
+    age_ms: i64,
+    /// The longest pause of the partition before one of them.
+    pause: Duration,
     /// Whether the topology itself writes the topic, so that no `max_delay` is long enough.
     pub(super) is_own_output: bool,
     /// The late records that are not in the metrics yet.
@@ -151,13 +159,17 @@ impl Source {
     /// Advances `complete` by a horizon with this `time` and end offset.
     pub(super) fn follow(&mut self, (mut time, end): (i64, i64), position: i64) {
         let limit = self.until.max(self.complete.reached);
+        // Timestamps in seconds advance too, but never reach the others.
+        let is_in_seconds = time > YEAR_2001_MS && (YEAR_2001_MS / 1_000..YEAR_2001_MS / 10).contains(&self.newest_ms);
+        self.activity.is_active &= !is_in_seconds;
         let is_behind = self.activity.is_active && time.saturating_sub(self.newest_ms) > FAR_BEHIND_MS;
         self.behind_since_ms = match position >= end {
             true => self.behind_since_ms.or(Some(self.wall_ms)),
             false => self.behind_since_ms,
         }
         .filter(|_| is_behind);
-        if self.activity.is_active {
+        // The sorter may have taken records since the last check.
+        if self.activity.is_active || (self.activity.has_timely_record && !is_in_seconds) {
             self.complete.forget_pending();
             time = time.min(self.watermark().saturating_sub(1));
         }
@@ -168,6 +180,14 @@ impl Source {
     /// Returns the lowest time that the partition itself allows for the stamp of a record that has not been read.
     pub(super) fn watermark(&self) -> i64 {
         self.sorter.as_ref().map_or(self.time, |sorter| sorter.watermark())
+    }
+
+    /// Returns an upper bound for the time of the stamps so far. A sorter has not reached that of the records that it holds.
+    pub(super) fn highest_stamp_ms(&self) -> i64 {
+        match self.sorter {
+            Some(_) => self.watermark().max(self.passed_ms()),
+            None => self.max_fetched_ms,
+        }
     }
 
     /// Returns the time up to which it is too late to sort a record.
@@ -275,19 +295,24 @@ impl Source {
         } else if is_late {
             self.unreported_late_records += 1;
             if self.late_records.0 == 0 {
-                (self.delay_ms, self.age_ms) = (0, 0);
+                (self.delay_ms, self.age_ms, self.pause) = (0, 0, Duration::ZERO);
             }
             self.delay_ms = self.delay_ms.max(self.complete.reached - self.time);
             self.age_ms = self.age_ms.max(self.wall_ms.saturating_sub(timestamp));
+            self.pause = self.pause.max(self.activity.pause);
             self.late_records = (self.late_records.0 + 1, offset);
         }
     }
 
     /// Returns a `max_delay` in seconds with which the late records would have been in order. The partition is awaited
-    /// while it pauses for less than that, and the horizon is never ahead of the wall clock minus that.
+    /// while it pauses for less than that, and the horizon is never ahead of the wall clock minus that. The value is
+    /// doubled, because the pause may not be over.
     pub(super) fn sufficient_delay_s(&self) -> i64 {
-        let pause_ms = Some(millis(self.activity.pause)).filter(|_| self.commits_promise);
-        self.age_ms.min(pause_ms.unwrap_or(i64::MAX)) / 1_000 + 2
+        let is_awaited = self.commits_promise && (self.delay_ms < RECOVERABLE_MS || self.activity.is_active);
+        let pause_ms = millis(self.pause.max(self.activity.wait));
+        let from_pause = Some(pause_ms.saturating_mul(2)).filter(|_| is_awaited);
+        let from_age = self.age_ms.max(millis(self.activity.wait));
+        from_age.min(from_pause.unwrap_or(i64::MAX)) / 1_000 + 2
     }
 
     /// Like [`bound`](Self::bound), while a promotion keeps the record with the stamp `next` from being processed.

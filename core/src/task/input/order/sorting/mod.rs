@@ -15,6 +15,7 @@ use runs::{Position, Runs};
 
 use super::{Checkpoint, ChunkStore, InputOrder, Source, Stamp, buffer_failed, source::Next, stamp::WriterId};
 use crate::{
+    cluster::TopicPartition,
     dsl::engine::{TaskGraph, following::Admission, repeats},
     error::Result,
     failpoint::fail_point,
@@ -49,6 +50,9 @@ impl Sorter {
     ) -> Option<Box<Self>> {
         let metadata = input.metadata();
         let mut restored = input.position.zip(metadata.checkpoint);
+        if let Some(checkpoint) = metadata.checkpoint.filter(|_| restored.is_none()) {
+            warn_of_lost_log(&input.partition, checkpoint.held);
+        }
         if restored.is_some() && metadata.lineages().any(|(_, own)| Some(own.offset) != input.position) {
             let message =
                 "the offset of a sorted source was copied from another cluster, so some records are processed again";
@@ -119,7 +123,10 @@ impl Sorter {
     }
 
     /// Handles a log that was recreated or truncated below the input's position.
-    pub(super) fn detach(&mut self) {
+    pub(super) fn detach(&mut self, partition: &TopicPartition) {
+        if self.held() > 0 {
+            warn_of_lost_log(partition, self.held());
+        }
         (self.restored, self.is_detached) = (None, true);
     }
 
@@ -130,6 +137,15 @@ impl Sorter {
             checkpoint.read_offset = checkpoint.skip_below;
         }
     }
+}
+
+fn warn_of_lost_log(partition: &TopicPartition, records: u64) {
+    tracing::warn!(
+        topic = &*partition.topic,
+        partition = partition.partition,
+        records,
+        "records that wait to be sorted are no longer in their topic; only a task that has read them since it was opened can process them"
+    );
 }
 
 impl Input {

@@ -210,7 +210,7 @@ impl TaskOrder {
             marks.clock_ms = journal
                 .opened
                 .clock_ms
-                .max(source.max_fetched_ms)
+                .max(source.highest_stamp_ms())
                 .max(source.complete.reached);
             marks.complete_ms = source.complete.reached.max(0);
             marks.journaled = input
