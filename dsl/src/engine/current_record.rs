@@ -23,7 +23,7 @@ pub(super) struct CurrentRecord {
     headers: RefCell<Headers>,
     /// The value size of the last input record.
     value_bytes: Cell<usize>,
-    keeps_source: bool,
+    keeps_source: Cell<bool>,
     /// The source bytes, if they are kept. The updates that this record leaves in record caches share the `Rc`.
     source: RefCell<Option<Rc<SourceRecord>>>,
     /// Set while a buffer emits a record that was restored without source bytes. Errors then report only this key.
@@ -41,7 +41,7 @@ impl CurrentRecord {
             time: Cell::new(-1),
             headers: RefCell::new(Headers::new()),
             value_bytes: Cell::new(0),
-            keeps_source,
+            keeps_source: Cell::new(keeps_source),
             source: RefCell::new(None),
             buffered_key: RefCell::new(None),
             no_topic,
@@ -80,7 +80,7 @@ impl CurrentRecord {
 
     /// Drops source bytes that were kept only for an error handler.
     pub(super) fn release_source(&self) {
-        if !self.keeps_source {
+        if !self.keeps_source.get() {
             self.source.take();
         }
     }
@@ -90,7 +90,7 @@ impl CurrentRecord {
     }
 
     fn key_only(&self, key: &[u8]) -> Option<Rc<SourceRecord>> {
-        let key = self.keeps_source.then(|| key.to_vec());
+        let key = self.keeps_source.get().then(|| key.to_vec());
         key.is_some().then(|| Rc::new(SourceRecord { key, value: None }))
     }
     /// Returns the key and value bytes for error handlers and dead letters.
@@ -213,9 +213,14 @@ impl TaskContext {
         self.record.partition.set(self.task_partition());
         self.record.offset.set(raw.offset);
         self.record.value_bytes.set(raw.value.map_or(0, <[u8]>::len));
-        if self.record.keeps_source {
+        if self.record.keeps_source.get() {
             self.record.keep_source(raw);
         }
+    }
+
+    /// Keeps the bytes of each source record, even if no error handler needs them.
+    pub(crate) fn keep_source_bytes(&self) {
+        self.record.keeps_source.set(true);
     }
 
     /// Returns the key bytes of the current source record, if source records are kept.

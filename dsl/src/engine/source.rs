@@ -52,6 +52,11 @@ pub trait SourcePort {
     }
     /// Decodes and forwards. Advances the stream time of the task once the record has been read.
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
+    /// Deserializes and forwards a record that has passed the checks of [`process`](Self::process) before.
+    #[doc(hidden)]
+    fn forward_again(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
+        self.process(cx, raw, raw.timestamp, headers)
+    }
 }
 
 /// A wrapper around a source. Calls that it does not intercept go to the inner source.
@@ -104,6 +109,9 @@ impl<W: SourceWrapper> SourcePort for WrappedSource<W> {
     }
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         self.0.intercept(cx, raw, timestamp, headers)
+    }
+    fn forward_again(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
+        self.0.inner().forward_again(cx, raw, headers)
     }
 }
 

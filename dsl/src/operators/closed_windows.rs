@@ -113,12 +113,24 @@ impl<W: WindowOperator> TimedOperator for W {
 
 /// Describes an aggregation whose rows close `span_ms` after their time.
 pub(crate) fn declare(store: &Arc<str>, span: Span, grace_ms: i64, emission: Emission) -> Operator {
+    declare_backdating(store, span, grace_ms, emission, 0)
+}
+
+/// Like [`declare`], for an aggregation whose updates can be this much older than their cause.
+pub(crate) fn declare_backdating(
+    store: &Arc<str>,
+    span: Span,
+    grace_ms: i64,
+    emission: Emission,
+    backdates_ms: i64,
+) -> Operator {
     let (store, holds) = (store.clone(), emission.strategy == EmitStrategy::OnWindowClose);
     Operator::windowed(Timing {
         store,
         span,
         grace_ms,
         holds,
+        backdates_ms,
     })
 }
 

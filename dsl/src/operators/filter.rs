@@ -122,7 +122,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> Self {
         let predicate = Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-FILTER-");
-        self.chain(Operator::select(), name, self.same(), move |scope, children| Filter {
+        self.chain(Operator::filter(), name, self.same(), move |scope, children| Filter {
             name: scope.name().clone(),
             predicate: predicate.clone(),
             children,

@@ -1,5 +1,8 @@
 //! Filtering and mapping in one step.
-use crate::stream::KStream;
+use crate::{
+    stream::{KStream, Named},
+    topology::Operator,
+};
 
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Maps each record to a new key and value, or drops it on `None`. The next grouping or join repartitions the
@@ -39,6 +42,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&V) -> Option<V2> + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.flat_map_values(function)
+        let function = move |_: &K, value: &V| Ok(function(value));
+        self.add_flat_map_values(Operator::filter_map_values(), function, &Named::default())
     }
 }

@@ -243,15 +243,23 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<I, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
-        let name = self.next_name(&named.into(), "KSTREAM-FLATMAPVALUES-");
+        let function = move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into);
+        self.add_flat_map_values(Operator::flat_map_values(), function, &named.into())
+    }
+
+    #[track_caller]
+    pub(super) fn add_flat_map_values<V2: 'static, I: IntoIterator<Item = V2> + 'static>(
+        &self,
+        operator: Operator,
+        function: impl Fn(&K, &V) -> Result<I, BoxError> + Send + Sync + 'static,
+        named: &Named,
+    ) -> KStream<K, V2> {
+        let (function, name) = (Arc::new(function), self.next_name(named, "KSTREAM-FLATMAPVALUES-"));
         let derived = self.new_value();
-        self.chain(Operator::flat_map_values(), name, derived, move |scope, children| {
-            FlatMapValues {
-                name: scope.name().clone(),
-                function: function.clone(),
-                children,
-            }
+        self.chain(operator, name, derived, move |scope, children| FlatMapValues {
+            name: scope.name().clone(),
+            function: function.clone(),
+            children,
         })
     }
 }

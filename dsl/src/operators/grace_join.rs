@@ -65,6 +65,7 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
             span: Span::Fixed(self.grace_ms),
             grace_ms: self.grace_ms,
             holds: true,
+            backdates_ms: 0,
         }
     }
     /// Adds the buffer, and checks that the history retention of the `tables` stores covers the grace period.

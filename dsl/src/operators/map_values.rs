@@ -203,12 +203,15 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, V2> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-MAPVALUES-");
-        self.chain(Operator::map(), name, self.new_value(), move |scope, children| {
-            MapValues {
+        self.chain(
+            Operator::map_values(),
+            name,
+            self.new_value(),
+            move |scope, children| MapValues {
                 name: scope.name().clone(),
                 function: function.clone(),
                 children,
-            }
-        })
+            },
+        )
     }
 }

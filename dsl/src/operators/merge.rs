@@ -73,7 +73,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let name = self.next_name(&named.into(), "KSTREAM-MERGE-");
         let factory = pass_through::<K, V>();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, Operator::map(), factory.clone());
+            writer.add_processor(name, parents, Operator::pass(), factory.clone());
         };
         let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
         let mut builder = self.builder.borrow_mut();

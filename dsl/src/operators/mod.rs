@@ -1,5 +1,6 @@
 //! Stream and table operators.
 mod asynchronous;
+mod carried;
 mod closed_windows;
 mod deduplicate;
 mod drop_null_keys;

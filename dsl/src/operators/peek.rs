@@ -138,7 +138,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         // A peek is a filter that keeps every record.
         let predicate = Arc::new(move |k: &K, v: &V| function(k, v).map(|()| true).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-PEEK-");
-        self.chain(Operator::map(), name, self.same(), move |scope, children| Filter {
+        self.chain(Operator::pass(), name, self.same(), move |scope, children| Filter {
             name: scope.name().clone(),
             predicate: predicate.clone(),
             children,

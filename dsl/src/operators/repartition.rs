@@ -1,9 +1,10 @@
 //! `repartition`: routes records through a topic, so that equal keys reach the same task.
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
 
+use super::carried::{Carrier, RecordSerdes, SendBranch};
 use crate::{
     engine::{Children, DropReason, NodeFactory, ProcessResult, Receiver, Record, TaskContext, port},
-    serde::{CheckedSerde, SharedSerde},
+    serde::{BytesSerde, CheckedSerde, OptionSerde, SharedSerde},
     stream::{
         KStream, Partitioner, Relay, Repartitioned, SinkOptions, TimestampExtractor, factory, sink_factory,
         source_factory, source_factory_without_key_bytes,
@@ -170,13 +171,7 @@ fn write_topic<K: 'static, V: 'static>(
             partitioner: plan.partitioner.clone(),
         });
         let target = SinkTarget::Internal(topic.clone());
-        writer.add_sink(
-            &names.sink,
-            target,
-            std::slice::from_ref(&names.filter),
-            Operator::map(),
-            sink,
-        );
+        writer.add_sink(&names.sink, target, from_ref(&names.filter), Operator::map(), sink);
         let (key, value) = (plan.key.clone(), plan.value.clone());
         if plan.partitioner.is_none() {
             writer.partitioned_by(source, &key);
@@ -288,6 +283,38 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
     }
 }
 
+/// Adds the topic of a direct branch after `parent`, and returns the node that forwards its records.
+fn write_direct_topic<K: 'static, V: 'static>(
+    writer: &mut TopologyWriter,
+    (name, parent): (&str, &Arc<str>),
+    (key, reuse_key_bytes): (&SharedSerde<K>, bool),
+    carrier: Arc<Carrier<K, V>>,
+) -> Arc<str> {
+    let (names, sent) = (Names::new(&mut Builder::default(), name), carrier.clone());
+    let topic = InternalTopic::repartition(&names.topic, None);
+    let send = factory(move |scope| Ok(port(SendBranch(sent.packer(scope, true), scope.children()?))));
+    writer.add_processor(&names.filter, from_ref(parent), Operator::pass(), send);
+    let sink = sink_factory(SinkOptions::<K, Vec<u8>> {
+        key: key.clone(),
+        value: Arc::new(BytesSerde),
+        reuse_key_bytes,
+        topic: topic.name.clone(),
+        topic_fn: None,
+        partitioner: None,
+    });
+    let target = SinkTarget::Internal(topic.clone());
+    writer.add_sink(&names.sink, target, from_ref(&names.filter), Operator::pass(), sink);
+    writer.partitioned_by(&names.source, key);
+    let reader = source_factory_without_key_bytes::<Option<Vec<u8>>, Vec<u8>>(
+        Arc::new(OptionSerde::new(BytesSerde)),
+        Arc::new(BytesSerde),
+    );
+    writer.add_reader(&names.source, topic, TopicKind::DirectBranch, reader);
+    let (resume, name) = (factory(move |scope| Ok(port(carrier.unpacker(scope)?))), name.into());
+    writer.add_processor(&name, from_ref(&names.source), Operator::resume_branch(), resume);
+    name
+}
+
 /// Adds the repartition topic before the sink `name` of an exact topology, and returns the node of its source. It has the
 /// names of an [`added_repartition`], whose `filter` passes every record.
 #[track_caller]
@@ -304,7 +331,7 @@ pub(super) fn output_repartition(
     let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
         writer.added_sources.push(names.source.clone());
         writer.add_processor(&names.filter, parents, Operator::map(), filter.clone());
-        let (target, filter) = (SinkTarget::Internal(topic.clone()), std::slice::from_ref(&names.filter));
+        let (target, filter) = (SinkTarget::Internal(topic.clone()), from_ref(&names.filter));
         writer.add_sink(&names.sink, target, filter, Operator::map(), relay.first_sink.clone());
         writer.add_reader(
             &names.source,
@@ -340,22 +367,18 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let (key, reuse_key_bytes) = (self.key_serde.as_ref().or(key).cloned(), self.key_serde.is_some());
         let value = value.or(self.value_serde.as_ref()).cloned();
         let topic = Box::new(move |builder: &Builder, name: &str| -> Option<WriteTopic> {
-            let names = Names::new(&mut Builder::default(), name);
-            let (source, topic) = (names.source.clone(), InternalTopic::repartition(&names.topic, None));
-            let plan = Plan {
-                key: builder.serde_at_build(key.as_ref())?,
-                value: builder.serde_at_build(value.as_ref())?,
-                reuse_key_bytes,
-                forwards_key_bytes: true,
-                has_computed_keys: false,
-                partitioner: None,
-                kind: TopicKind::DirectBranch,
-            };
-            let write = write_topic(names, topic, plan);
+            let (key, name) = (builder.serde_at_build(key.as_ref())?, name.to_owned());
+            let serdes = builder.serde_at_build(value.as_ref()).map(|value| RecordSerdes {
+                key: key.clone(),
+                value,
+            });
+            let serdes = serdes.map(Arc::new);
             Some(Rc::new(move |parent, writer| {
-                writer.kept_null_keys.insert(source.clone());
-                write(&source, std::slice::from_ref(parent), writer);
-                source.clone()
+                let carrier = Carrier::new(writer, from_ref(parent), serdes.clone());
+                match carrier.is_lossless() || (carrier.has_serdes() && writer.may_add_lossy_topics()) {
+                    true => write_direct_topic(writer, (&name, parent), (&key, reuse_key_bytes), carrier),
+                    false => parent.clone(),
+                }
             }))
         });
         builder.branches.push(Branch {

@@ -12,7 +12,7 @@ use millstream_state::{KeyValueStore, Row};
 
 use super::prefixed_keys::OF_TASK;
 use crate::{
-    engine::{NodeScope, ProcessError, ProcessResult, Stamp, TaskContext},
+    engine::{DropReason, NodeScope, ProcessError, ProcessResult, TaskContext},
     serde::framing::Reader,
     store::composite::{malformed, operator_store},
     table::{faults, getter::key_value},
@@ -25,8 +25,8 @@ use crate::{
 
 type Result<T> = std::result::Result<T, Box<ProcessError>>;
 
-/// For how long later input must have returned before a missing record counts as lost.
-const LOSS_TIMEOUT_MS: i64 = 60_000;
+/// How far the timestamps of the input may be ahead of the wall clock, and how often a long wait is logged.
+const MARGIN_MS: i64 = 60_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Progress {
@@ -39,14 +39,22 @@ struct Progress {
     arrivals: u64,
 }
 
+/// A record that later ones are waiting for.
+#[derive(Clone, Copy)]
+struct Awaited {
+    number: u64,
+    /// A time that the task had not yet promised when it sent the record.
+    unpromised_ms: i64,
+    next_warning_ms: i64,
+}
+
 /// What the sending and the receiving operator of a task share.
 #[derive(Default)]
 struct Shared {
     /// `None` until it is read from the store.
     progress: Cell<Option<Progress>>,
     is_unsaved: Cell<bool>,
-    /// The missing record, and the time and the stamp at which it was first missed.
-    awaited: Cell<Option<(u64, i64, Stamp)>>,
+    awaited: Cell<Option<Awaited>>,
     /// Missing records below this number are lost.
     lost_below: Cell<u64>,
 }
@@ -136,27 +144,44 @@ impl Sequence {
         if number > next && !self.is_lost(cx, next)? {
             return Ok(None);
         }
+        (next..number).for_each(|_| cx.count_dropped_as(DropReason::Other));
         self.put(cx, &row.key, None)?;
         self.update(|progress| (progress.next, progress.held) = (next.max(number), held - 1))?;
         Ok(Some(row.value))
     }
 
-    /// Whether a missing record will never return, as after the truncation of a topic. A task that is only slow or down
-    /// also keeps the records with later stamps from returning.
+    /// Whether a missing record will never return, as after the truncation of a topic.
+    ///
+    /// No timeout can decide that: while one task is down, input that is later than `max_delay` still returns through the
+    /// others. But that task cannot pass on a promise that this one has made after the missing record. So the record is
+    /// lost once another returns with a stamp that needs such a promise.
     fn is_lost(&self, cx: &TaskContext, missing: u64) -> Result<bool> {
         let (shared, now_ms, (stamp, _)) = (&self.shared, cx.real_time_ms(), cx.collector().stamp(false));
-        let awaited = shared.awaited.get().filter(|(number, ..)| *number == missing);
-        let (_, since_ms, first_stamp) = awaited.unwrap_or((missing, now_ms, stamp));
-        shared.awaited.set(Some((missing, since_ms, first_stamp)));
-        if now_ms - since_ms > LOSS_TIMEOUT_MS && stamp > first_stamp {
+        let mut awaited = (shared.awaited.get().filter(|awaited| awaited.number == missing)).unwrap_or(Awaited {
+            number: missing,
+            unpromised_ms: now_ms.max(cx.stream_time()).max(stamp.time()).saturating_add(MARGIN_MS),
+            next_warning_ms: now_ms.saturating_add(MARGIN_MS),
+        });
+        let (task, operator) = (cx.task_id(), &*self.node);
+        if stamp.time() > awaited.unpromised_ms {
             shared.lost_below.set(self.last_held()?.unwrap_or(0));
             tracing::warn!(
-                task = cx.task_id(),
-                operator = &*self.node,
-                "records that the operator sent to other tasks have not returned, so it continues without them; check \
-                 whether its internal topics were truncated or their offsets reset"
+                task,
+                operator,
+                "records that the operator sent to other tasks are lost, so it continues without them; check whether its \
+                 internal topics were truncated or their offsets reset"
+            );
+        } else if now_ms > awaited.next_warning_ms {
+            awaited.next_warning_ms = now_ms.saturating_add(MARGIN_MS);
+            tracing::warn!(
+                task,
+                operator,
+                until_ms = awaited.unpromised_ms,
+                "results wait for a record that the operator sent to another task; check whether that task is running. If \
+                 an internal topic has lost the record, they wait until event time has passed `until_ms`"
             );
         }
+        shared.awaited.set(Some(awaited));
         Ok(missing < shared.lost_below.get())
     }
 

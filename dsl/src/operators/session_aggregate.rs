@@ -19,7 +19,7 @@ use crate::{
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, declare},
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, declare_backdating},
     fold::Fold,
 };
 
@@ -72,7 +72,8 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
         has_inclusive_end: true,
     };
     (
-        declare(&plan.store, span, windows.grace_ms, emission),
+        // The tombstone of an extended session has the timestamp of that session.
+        declare_backdating(&plan.store, span, windows.grace_ms, emission, windows.gap_ms),
         factory(move |scope| {
             let late = scope.take_late();
             let (store, output) = plan.open_session(scope, emission.send_old)?;

@@ -275,7 +275,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
             node: self.node,
             ..self.stream.clone()
         };
-        splitter.chain(Operator::map(), name, self.stream.same(), |_, children| PassThrough {
+        splitter.chain(Operator::pass(), name, self.stream.same(), |_, children| PassThrough {
             children,
         })
     }

@@ -69,6 +69,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
         span: Span::Fixed(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
         grace_ms,
         holds: plan.unmatched_store.is_some(),
+        backdates_ms: 0,
     };
     let factory = factory(move |scope| {
         let waiting = match &plan.unmatched_store {

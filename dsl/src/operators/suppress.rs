@@ -419,6 +419,7 @@ fn declare<K>(store: Arc<str>, rule: &SuppressRule<K>) -> Operator {
         span,
         grace_ms,
         holds,
+        backdates_ms: 0,
     })
 }
 

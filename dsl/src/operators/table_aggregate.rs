@@ -64,7 +64,7 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
             has_warned: Cell::new(false),
         }))
     });
-    (Operator::map(), factory)
+    (Operator::table_aggregate(), factory)
 }
 
 impl<K, V, A> TableAggregate<K, V, A> {

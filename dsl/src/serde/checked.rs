@@ -51,6 +51,7 @@ pub(crate) struct Checks {
     is_exact: AtomicBool,
     /// The shapes that have been read back.
     readable_shapes: AtomicU64,
+    has_warned: AtomicBool,
 }
 
 /// Deserializes what was written. If it gets a buffer, it serializes the result into it.
@@ -82,16 +83,27 @@ impl Checks {
             }
     }
 
-    fn read_back(&self, type_name: &str, read: Read<'_>) -> Result<(), SerdeError> {
-        let (shapes, some_nulls) = (trace::shapes(), trace::some_nulls());
+    fn read_back(&self, type_name: &str, length: usize, read: Read<'_>) -> Result<(), SerdeError> {
+        let (shapes, (some_nulls, some_nones)) = (trace::shapes(), trace::some_nulls());
         let _not_nested = ReadBack::Nothing.enter();
         trace::reset();
         let mut buffer = (some_nulls > 0).then(Vec::new);
         let mut error = match catch_unwind(AssertUnwindSafe(|| read(buffer.as_mut()))) {
-            Ok(Ok(())) if trace::some_nulls() < some_nulls => {
+            // A nested `Option` exists to tell the two apart, and other bytes mean that the output would change.
+            Ok(Ok(()))
+                if trace::some_nulls().1 < some_nones
+                    || (trace::some_nulls().0 < some_nulls
+                        && buffer.as_ref().is_some_and(|again| again.len() != length)) =>
+            {
                 SerdeError::new("`Some(None)` or another `Some` with a null becomes `None`")
             }
             Ok(Ok(())) => {
+                if trace::some_nulls().0 < some_nulls && !self.has_warned.swap(true, Relaxed) {
+                    tracing::warn!(
+                        "a `{type_name}` has a `Some` with a null, such as `Some(Value::Null)`, which is stored like `None`; \
+                         change the type if a function tells them apart"
+                    );
+                }
                 // All threads share this, so it is written only if it changes.
                 if shapes & !RISKY & !self.readable_shapes.load(Relaxed) != 0 {
                     self.readable_shapes.fetch_or(shapes & !RISKY, Relaxed);
@@ -209,7 +221,7 @@ impl<T: 'static> CheckedSerde<T> {
 
     #[cold]
     fn read_back(&self, serde: &dyn Serde<T>, place: Place<'_>, bytes: &[u8]) -> Result<(), SerdeError> {
-        self.checks.read_back(type_name::<T>(), &mut |buffer| {
+        self.checks.read_back(type_name::<T>(), bytes.len(), &mut |buffer| {
             let (mut value, mut place) = (None, place);
             let (headers, copy);
             match place {

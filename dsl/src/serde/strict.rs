@@ -110,9 +110,9 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
         serialize_char(value: char);
         serialize_str(value: &str);
         serialize_bytes(value: &[u8]);
-        serialize_none() => trace::null();
-        serialize_unit() => trace::null();
-        serialize_unit_struct(name: Name) => trace::null();
+        serialize_none() => trace::null(true);
+        serialize_unit() => trace::null(false);
+        serialize_unit_struct(name: Name) => trace::null(false);
         serialize_unit_variant(name: Name, index: u32, variant: Name) => trace::variant(index);
     }
     floats! {

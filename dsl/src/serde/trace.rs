@@ -18,6 +18,7 @@ struct Trace {
     /// The depth of the `Some` whose content is being serialized.
     some_depth: Cell<u32>,
     some_nulls: Cell<u32>,
+    some_nones: Cell<u32>,
     normalizes: Cell<bool>,
     has_normalized: Cell<bool>,
     allows_unordered: Cell<bool>,
@@ -29,6 +30,7 @@ thread_local!(static TRACE: Trace = const {
         depth: Cell::new(0),
         some_depth: Cell::new(u32::MAX),
         some_nulls: Cell::new(0),
+        some_nones: Cell::new(0),
         normalizes: Cell::new(false),
         has_normalized: Cell::new(false),
         allows_unordered: Cell::new(false),
@@ -43,6 +45,7 @@ pub(super) fn reset() {
         trace.depth.set(0);
         trace.some_depth.set(u32::MAX);
         trace.some_nulls.set(0);
+        trace.some_nones.set(0);
     });
 }
 
@@ -52,9 +55,10 @@ pub(super) fn shapes() -> u64 {
     TRACE.with(|trace| trace.shapes.get())
 }
 
-/// Returns how often `Some` has contained a null since the last [`reset`]. JSON writes that like `None`.
-pub(super) fn some_nulls() -> u32 {
-    TRACE.with(|trace| trace.some_nulls.get())
+/// Returns how often `Some` has contained a null since the last [`reset`], and how often that was `None`. JSON writes
+/// either like `None`.
+pub(super) fn some_nulls() -> (u32, u32) {
+    TRACE.with(|trace| (trace.some_nulls.get(), trace.some_nones.get()))
 }
 
 #[inline]
@@ -104,10 +108,11 @@ pub(super) fn leave_some() {
 }
 
 #[inline]
-pub(super) fn null() {
+pub(super) fn null(is_none: bool) {
     TRACE.with(|trace| {
         if trace.some_depth.get() == trace.depth.get() {
             trace.some_nulls.update(|count| count.wrapping_add(1));
+            trace.some_nones.update(|count| count.wrapping_add(is_none.into()));
             note(RISKY);
         }
     });

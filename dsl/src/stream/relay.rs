@@ -10,16 +10,15 @@ use std::sync::Arc;
 
 use millstream_state::Headers;
 
-use super::{SinkOptions, TimestampExtractor, output::Output, sink::Sink, source_factory};
+use super::{SinkOptions, TimestampExtractor, output::Output, sink::Sink, source::DecodedRecord, source_factory};
 use crate::{
     engine::{
-        AnyPort, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord,
-        Receiver, Record, SourceFactory, TaskContext, port,
+        AnyPort, NodeFactory, NodeScope, ProcessError, ProcessResult, RawHeaders, RawRecord, Receiver, Record,
+        SourceFactory, TaskContext, port,
     },
     serde::{
-        Assurance, BytesSerde, KeyBytes, OptionSerde, Serde, SerdeContext, SerdeError, TopicSerdes,
+        Assurance, BytesSerde, KeyBytes, OptionSerde, Serde, TopicSerdes,
         framing::{Malformed, Reader, put_field},
-        read_at,
     },
 };
 
@@ -98,29 +97,12 @@ impl<K: 'static, V: 'static> TypedSink for Sink<K, V> {
     }
 
     fn serialize_again(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
-        let (name, topic) = (&self.output.name, raw.topic.unwrap_or_default());
-        let (mut key, mut value) = (None, None);
-        let read = cx.call(name, || {
-            read_at(&*self.key, raw.key, &SerdeContext::key(topic, headers), &mut key)?;
-            read_at(
-                &*self.value,
-                raw.value,
-                &SerdeContext::value(topic, headers),
-                &mut value,
-            )
-        });
-        match (read, &key, &value) {
-            (Ok(Ok(())), Some(key), Some(value)) => self.receive(cx, Record::new(key, value, raw.timestamp, headers)),
-            (read, ..) => cx.deserialization_failed(unreadable(name, read), raw, headers),
+        let (name, mut pair) = (&self.output.name, DecodedRecord::EMPTY);
+        let read = pair.read(cx, (name, &*self.key, &*self.value), raw, headers);
+        match read.and_then(|()| pair.parts(name)) {
+            Ok((key, value)) => self.receive(cx, Record::new(key, value, raw.timestamp, headers)),
+            Err(error) => cx.deserialization_failed(error, raw, headers),
         }
-    }
-}
-
-fn unreadable(name: &Arc<str>, read: Result<Result<(), SerdeError>, Box<ProcessError>>) -> Box<ProcessError> {
-    match read {
-        Ok(Ok(())) => ProcessError::new(ProcessErrorKind::Deserialization, name, "the serde returned no value"),
-        Ok(Err(error)) => ProcessError::caused(ProcessErrorKind::Deserialization, name, error),
-        Err(panic) => panic,
     }
 }
 

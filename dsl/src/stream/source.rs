@@ -36,9 +36,48 @@ struct SourceNode {
     predecoded: RefCell<Vec<PredecodedRecord>>,
 }
 
-struct DecodedRecord<K, V> {
+pub(super) struct DecodedRecord<K, V> {
     key: Option<K>,
     value: Option<V>,
+}
+
+impl<K, V> DecodedRecord<K, V> {
+    pub(super) const EMPTY: Self = Self { key: None, value: None };
+
+    #[inline]
+    pub(super) fn read(
+        &mut self,
+        cx: &TaskContext,
+        (node, key, value): (&Arc<str>, &dyn Serde<K>, &dyn Serde<V>),
+        raw: &RawRecord<'_>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        let topic = raw.topic.unwrap_or_default();
+        cx.call(node, || {
+            if let Err(error) = read_at(key, raw.key, &SerdeContext::key(topic, headers), &mut self.key) {
+                return Err(unreadable(node, "key", error));
+            }
+            let context = SerdeContext::value(topic, headers);
+            read_at(value, raw.value, &context, &mut self.value).map_err(|e| unreadable(node, "value", e))
+        })?
+    }
+
+    #[inline]
+    pub(super) fn parts(&self, node: &Arc<str>) -> Result<(&K, &V), Box<ProcessError>> {
+        (self.key.as_ref().zip(self.value.as_ref())).ok_or_else(|| nothing_decoded(node))
+    }
+}
+
+#[cold]
+fn unreadable(node: &Arc<str>, what: &str, error: SerdeError) -> Box<ProcessError> {
+    let mut error = ProcessError::caused(ProcessErrorKind::Deserialization, node, error);
+    error.message = format!("{what}: {}", error.message);
+    error
+}
+
+#[cold]
+fn nothing_decoded(node: &Arc<str>) -> Box<ProcessError> {
+    ProcessError::new(ProcessErrorKind::Deserialization, node, "the serde returned no value")
 }
 
 /// A record that was decoded for a custom extractor, kept so that processing need not decode it again.
@@ -92,12 +131,6 @@ impl SourceNode {
         predecoded.pair.take().filter(|_| predecoded.id == RecordId::of(raw))
     }
 
-    #[cold]
-    fn nothing_decoded_error(&self) -> Box<ProcessError> {
-        let message = "the serde returned no value".to_owned();
-        ProcessError::new(ProcessErrorKind::Deserialization, &self.name, message)
-    }
-
     /// Drops a record with a negative time. In an exact topology, the handler decides if a function has returned it.
     #[cold]
     fn invalid_timestamp(
@@ -121,13 +154,6 @@ impl SourceNode {
         );
         cx.drop_record(&self.name, DropReason::InvalidTimestamp);
         Ok(())
-    }
-
-    #[cold]
-    fn unreadable(&self, what: &str, error: SerdeError) -> Box<ProcessError> {
-        let mut error = ProcessError::caused(ProcessErrorKind::Deserialization, &self.name, error);
-        error.message = format!("{what}: {}", error.message);
-        error
     }
 
     #[cold]
@@ -163,17 +189,9 @@ impl<K: 'static, V: 'static> Source<K, V> {
     fn decode(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> Decoded<K, V> {
         let mut pair = match self.spare_record.take() {
             Some(pair) => pair,
-            None => Box::new(DecodedRecord { key: None, value: None }),
+            None => Box::new(DecodedRecord::EMPTY),
         };
-        let topic = raw.topic.unwrap_or_default();
-        let read = || {
-            if let Err(error) = read_at(&*self.key, raw.key, &SerdeContext::key(topic, headers), &mut pair.key) {
-                return Err(self.node.unreadable("key", error));
-            }
-            let context = SerdeContext::value(topic, headers);
-            read_at(&*self.value, raw.value, &context, &mut pair.value).map_err(|e| self.node.unreadable("value", e))
-        };
-        cx.call(&self.node.name, read)??;
+        pair.read(cx, (&self.node.name, &*self.key, &*self.value), raw, headers)?;
         Ok(pair)
     }
 
@@ -262,7 +280,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             },
         };
         let (Some(key), Some(value)) = (&pair.key, &pair.value) else {
-            return cx.deserialization_failed(self.node.nothing_decoded_error(), raw, headers);
+            return cx.deserialization_failed(nothing_decoded(&self.node.name), raw, headers);
         };
         if timestamp < 0 {
             let is_custom = matches!(self.extractor, TimestampExtractor::Custom(_));
@@ -283,6 +301,13 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
         let result = self.children.forward(cx, record);
         self.spare_record.set(Some(pair));
         result
+    }
+
+    fn forward_again(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
+        let pair = self.decode(cx, raw, headers)?;
+        let (key, value) = pair.parts(&self.node.name)?;
+        self.children
+            .forward(cx, Record::new(key, value, raw.timestamp, headers))
     }
 }
 

@@ -1,15 +1,14 @@
 //! The outcome of one way to write the logical graph. An exact topology compares several, to choose the topics it adds.
 use std::{collections::HashMap, sync::Arc};
 
-use super::{BuildError, Builder, CallSite, Hazard, Topology, TopologyWriter, Violation};
+use super::{BuildError, Builder, CallSite, Hazard, Topology, TopologyWriter, Violation, hazard::Faults};
 
 pub(crate) struct Attempt {
     /// `None` if there are errors.
     pub(super) topology: Option<Topology>,
     /// The violations, followed by the hazards that are errors.
     pub(super) errors: Vec<Violation>,
-    /// The number of those violations.
-    pub(super) violations: usize,
+    pub(super) faults: Faults,
     /// All hazards, also the accepted ones.
     pub(super) hazards: Vec<Hazard>,
     sites: HashMap<Arc<str>, CallSite>,
@@ -25,15 +24,10 @@ impl Attempt {
                 .cloned()
                 .chain(writer.hazard_errors())
                 .collect(),
-            violations: writer.violations.len(),
+            faults: writer.faults(),
             hazards: writer.hazards.clone(),
             sites: writer.sites.clone(),
         }
-    }
-
-    /// Returns the number of places where an input meets records derived from itself in an undefined order.
-    pub(super) fn races(&self) -> usize {
-        self.hazards.iter().filter(|hazard| hazard.is_race).count()
     }
 
     /// Returns the topology, or else the violations of the builder and then the errors of the graph.

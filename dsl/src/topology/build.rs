@@ -2,11 +2,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    BuildError, Builder, GraphId, Risk, SourceTopics, Topology, TopologyWriter,
+    BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
     attempt::Attempt,
-    direct_branches::{self, Branch, WriteTopic},
     node::{ancestors, async_settings, descendants},
-    optimize, round_trips, shared_outputs,
+    optimize,
+    search::{self, Candidate},
+    shared_outputs::{self, SharedOutput},
 };
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
@@ -27,28 +28,17 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     };
     merge_sources(builder);
     optimize::optimize(builder, &mut writer);
-    let attempt = |builder: &Builder, topics: &[&Branch<WriteTopic>]| {
-        round_trips::choose(&|round_trips| {
-            let mut writer = writer.clone();
-            writer.round_trips = round_trips;
-            write(builder, writer, topics)
-        })
-    };
-    let mut best = attempt(builder, &[]);
-    // A topology that builds keeps its topics, because records may wait in them.
-    let accepts_any_order = builder.accepted.contains(&Risk::OutputOrder);
-    if !best.errors.is_empty() && !accepts_any_order && shared_outputs::share(builder) {
-        best = attempt(builder, &[]);
-    }
-    if builder.event_time.exact && best.races() > 0 {
-        best = direct_branches::repartition(builder, best, |topics| attempt(builder, topics));
-    }
+    let best = search::best(builder, &|choices, topics| {
+        let mut writer = writer.clone();
+        writer.choices = choices;
+        write(builder, writer, topics)
+    });
     best.into_result(builder)
 }
 
-fn write(builder: &Builder, mut writer: TopologyWriter, topics: &[&Branch<WriteTopic>]) -> Attempt {
+fn write(builder: &Builder, mut writer: TopologyWriter, topics: &[&Candidate<'_>]) -> Attempt {
     let mut draft = None;
-    if builder.nodes.iter().any(|node| node.write_repartitioned.is_some()) {
+    if !builder.event_time.exact && builder.nodes.iter().any(|node| node.write_repartitioned.is_some()) {
         write_all(builder, draft.insert(writer.clone()), None, topics);
     }
     write_all(builder, &mut writer, draft.as_ref(), topics);
@@ -127,8 +117,12 @@ fn write_all(
     builder: &Builder,
     writer: &mut TopologyWriter,
     draft: Option<&TopologyWriter>,
-    topics: &[&Branch<WriteTopic>],
+    topics: &[&Candidate<'_>],
 ) {
+    let shared = Vec::from_iter(topics.iter().filter_map(|topic| match topic {
+        Candidate::Output(sinks) => Some(sinks),
+        Candidate::Branch(_) => None,
+    }));
     let mut written = vec![false; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes[id.0].priority, id);
     let mut queue = BTreeSet::from_iter(builder.nodes.first().map(|_| priority(Builder::ROOT)));
@@ -141,15 +135,22 @@ fn write_all(
         if !node.removed {
             writer.site = Some(node.site);
             let repartitioned = node.write_repartitioned.as_ref();
-            let is_wanted = |draft| builder.event_time.exact || can_repartition(draft, &node.name);
-            let repartitioned = repartitioned.filter(|_| draft.is_some_and(is_wanted));
-            let write = repartitioned.unwrap_or(&node.write);
+            let is_wanted =
+                || builder.event_time.exact || draft.is_some_and(|draft| can_repartition(draft, &node.name));
+            let write = repartitioned.filter(|_| is_wanted()).unwrap_or(&node.write);
             let parents = write_inputs(builder, id, topics, writer);
-            write(&node.name, &parents, writer);
+            let has_node = |output: &&&SharedOutput| output.sink == id || output.repartition == Some(id);
+            match shared.iter().copied().flatten().find(has_node) {
+                Some(output) => output.write_first_sink(builder, id, &parents, writer),
+                None => write(&node.name, &parents, writer),
+            }
             writer.site = None;
         }
         written[id.0] = true;
         queue.extend(node.children.iter().map(|child| priority(*child)));
+    }
+    for sinks in shared {
+        shared_outputs::write_second_sink(builder, sinks, writer);
     }
 }
 
@@ -157,16 +158,17 @@ fn write_all(
 fn write_inputs(
     builder: &Builder,
     id: GraphId,
-    topics: &[&Branch<WriteTopic>],
+    topics: &[&Candidate<'_>],
     writer: &mut TopologyWriter,
 ) -> Vec<Arc<str>> {
     let parents = builder.nodes[id.0].parents.iter().filter(|p| **p != Builder::ROOT);
     let input = |parent: &GraphId| {
         let name = &builder.nodes[parent.0].name;
-        match topics
-            .iter()
-            .find(|branch| (branch.parent, branch.child) == (*parent, id))
-        {
+        let branch = topics.iter().find_map(|topic| match topic {
+            Candidate::Branch(branch) if (branch.parent, branch.child) == (*parent, id) => Some(branch),
+            _ => None,
+        });
+        match branch {
             Some(branch) if writer.is_hashed(name) => (branch.topic)(name, writer),
             _ => name.clone(),
         }

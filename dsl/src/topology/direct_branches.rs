@@ -6,13 +6,12 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use super::{
     Builder, GraphId, TopicKind, TopologyWriter,
-    attempt::Attempt,
     node::{depth_first_upstream, descendants, store_users},
 };
 
-/// Writes a repartition topic after the given parent, and returns the name of its source.
+/// Writes a repartition topic after the given parent, and returns the node that forwards its records.
 pub(crate) type WriteTopic = Rc<dyn Fn(&Arc<str>, &mut TopologyWriter) -> Arc<str>>;
-/// Prepares a topic of the given name. Returns `None` if the stream has no serdes.
+/// Prepares a topic of the given name. Returns `None` if the key has no serde.
 pub(crate) type PrepareTopic = Box<dyn Fn(&Builder, &str) -> Option<WriteTopic>>;
 
 /// An edge of the logical graph that can get a topic. The stream on it is partitioned by its key already.
@@ -24,38 +23,8 @@ pub(crate) struct Branch<T> {
     pub(crate) topic: T,
 }
 
-/// Returns the topology with the topics that remove the races of `plain`, which has none of these topics.
-///
-/// It starts with a topic on every branch, and drops each one that is not needed.
-pub(super) fn repartition(
-    builder: &Builder,
-    plain: Attempt,
-    attempt: impl Fn(&[&Branch<WriteTopic>]) -> Attempt,
-) -> Attempt {
-    let all = Vec::from_iter((0..builder.branches.len()).filter_map(|n| prepare(builder, n)));
-    let mut kept = Vec::from_iter(&all);
-    let mut best = attempt(&kept);
-    // One of two topics from the same input can be needed only because of the other, so they are first dropped together.
-    // An early topic can serve several later operators, so the later ones are dropped first.
-    for is_alone in [false, true] {
-        for branch in all.iter().rev() {
-            let mut rest = kept.clone();
-            rest.retain(|other| match is_alone {
-                true => !std::ptr::eq(*other, branch),
-                false => other.sources != branch.sources,
-            });
-            if let Some(fewer) = (rest.len() < kept.len()).then(|| attempt(&rest))
-                && (fewer.races(), fewer.errors.len()) <= (best.races(), best.errors.len())
-            {
-                (kept, best) = (rest, fewer);
-            }
-        }
-    }
-    // A topology that builds with an accepted risk must not be rejected because of an added topic.
-    match best.races() < plain.races() && (best.errors.is_empty() || !plain.errors.is_empty()) {
-        true => best,
-        false => plain,
-    }
+pub(super) fn candidates(builder: &Builder) -> impl Iterator<Item = Branch<WriteTopic>> {
+    (0..builder.branches.len()).filter_map(|index| prepare(builder, index))
 }
 
 fn prepare(builder: &Builder, index: usize) -> Option<Branch<WriteTopic>> {

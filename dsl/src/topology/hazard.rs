@@ -18,10 +18,10 @@ pub(crate) struct Hazard {
     risk: Option<Risk>,
     /// What it is under `StreamsBuilder::new`.
     severity: Severity,
-    /// The source for which the planner can remove it by delaying a table; see `round_trips.rs`.
+    /// The source for which the planner can remove it by delaying a table; see `search.rs`.
     pub(super) delay: Option<Arc<str>>,
     /// Whether an input meets records derived from itself.
-    pub(super) is_race: bool,
+    is_race: bool,
     /// Whether the hazard needs input that is out of order. Its name is that of a node or a store.
     needs_disorder: bool,
     site: CallSite,
@@ -76,8 +76,13 @@ impl Hazard {
         }
     }
 
-    pub(super) fn is_tolerated(&self) -> bool {
+    fn is_tolerated(&self) -> bool {
         self.severity == Severity::Tolerated
+    }
+
+    /// Returns the sink, if the hazard is that other tasks write its topic too.
+    pub(super) fn unordered_sink(&self) -> Option<&Arc<str>> {
+        (self.risk == Some(Risk::OutputOrder)).then_some(&self.name)
     }
 
     pub(super) fn unless_delayed(self, source: Option<&Arc<str>>) -> Self {
@@ -113,7 +118,35 @@ impl Hazard {
     }
 }
 
+/// The numbers by which the attempts of an exact topology are compared. Only errors leave out accepted risks.
+#[derive(Clone, Copy)]
+pub(super) struct Faults {
+    pub(super) violations: usize,
+    /// The places where an input meets records derived from itself in an undefined order.
+    pub(super) races: usize,
+    pub(super) tolerated: usize,
+    pub(super) other_hazards: usize,
+    /// The sinks that are rejected because other tasks write their topic too.
+    pub(super) output_errors: usize,
+    /// The errors other than those and races.
+    pub(super) other_errors: usize,
+}
+
 impl TopologyWriter {
+    pub(super) fn faults(&self) -> Faults {
+        let is_other = |hazard: &&Hazard| !hazard.is_race && !hazard.is_tolerated();
+        let errors = || self.open_hazards().filter(is_other);
+        let output_errors = errors().filter_map(Hazard::unordered_sink).count();
+        Faults {
+            violations: self.violations.len(),
+            races: self.hazards.iter().filter(|hazard| hazard.is_race).count(),
+            tolerated: self.hazards.iter().filter(|hazard| hazard.is_tolerated()).count(),
+            other_hazards: self.hazards.iter().filter(is_other).count(),
+            output_errors,
+            other_errors: self.violations.len() + errors().count() - output_errors,
+        }
+    }
+
     fn open_hazards(&self) -> impl Iterator<Item = &Hazard> {
         let is_open = |hazard: &&Hazard| hazard.risk.is_none_or(|risk| !self.accepted.contains(&risk));
         let can_occur = |hazard: &&Hazard| !hazard.needs_disorder || !self.has_sorted_input(&hazard.name);

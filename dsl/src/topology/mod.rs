@@ -7,6 +7,7 @@ mod call_site;
 #[doc(hidden)]
 pub mod changes;
 mod config;
+pub(crate) mod derivation;
 mod describe;
 pub(crate) mod direct_branches;
 mod draw;
@@ -34,8 +35,8 @@ mod origin;
 mod placement;
 pub(crate) mod requests;
 mod risk;
-mod round_trips;
 mod rules;
+mod search;
 mod serdes;
 pub(crate) mod shared_outputs;
 mod source_errors;

@@ -12,6 +12,7 @@ pub(crate) type Declared = (Operator, Arc<dyn NodeFactory>);
 #[derive(Clone)]
 pub(crate) struct Operator {
     pub(super) output: Output,
+    pub(super) values: Values,
     pub(super) updates: Updates,
     pub(super) order: Order,
     pub(super) partitions: Partitions,
@@ -32,6 +33,18 @@ pub(crate) enum Output {
     Stream,
     /// A table update for each record. No source topic can restore that table.
     Table,
+}
+
+/// How an operator gets the key and value of a result; see `derivation.rs`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Values {
+    /// They are those of the record that it is processing.
+    Kept,
+    /// They are the only result of a function of that record, which can be called again.
+    Mapped,
+    /// They are those of a record that an earlier node has sent through a topic, with its origin.
+    Resumed,
+    Other,
 }
 
 /// Which records of a key an operator needs, if they are the updates of a table.
@@ -83,6 +96,8 @@ pub(crate) struct Timing {
     pub(crate) grace_ms: i64,
     /// Whether results are held for up to the span, and keep their old timestamps.
     pub(crate) holds: bool,
+    /// By how much the timestamp of a result that is not held can be older than that of its cause.
+    pub(crate) backdates_ms: i64,
 }
 
 /// For how many milliseconds after its timestamp a record is of concern to a clock.
@@ -227,58 +242,68 @@ impl TopicKind {
 
 /// Defines a constructor for each row. A cell is an expression, in which the variants of its column are in scope.
 macro_rules! operators {
-    ($($name:ident($($argument:tt)*): $output:expr, $updates:expr, $order:expr, $partitions:expr, $time:expr, $state:expr,
-       $history:expr, $requests:expr;)*) => {
+    ($($name:ident($($argument:tt)*): $output:expr, $values:expr, $updates:expr, $order:expr, $partitions:expr, $time:expr,
+       $state:expr, $history:expr, $requests:expr;)*) => {
         impl Operator {$(
             pub(crate) fn $name($($argument)*) -> Self {
                 #[allow(unused_imports, reason = "a row may take a whole column from its arguments")]
-                use {History::*, Order::*, Output::*, Partitions::*, Requests::*, State::*, Time::*, Updates::*};
-                Self { output: $output, updates: $updates, order: $order, partitions: $partitions, time: $time,
-                       state: $state, history: $history, requests: $requests }
+                use {History::*, Order::*, Output::*, Partitions::*, Requests::*, State::*, Time::*, Updates::*, Values::*};
+                Self { output: $output, values: $values, updates: $updates, order: $order, partitions: $partitions,
+                       time: $time, state: $state, history: $history, requests: $requests }
             }
         )*}
     };
 }
 
 operators! {
-    //                                 output   updates   order  partitions time       state      history requests
-    // Sources, internal sinks, and what forwards each record or update: maps, merges and the operators of tables.
-    map():                             Results, Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    // Filters records or changes their keys, so that the last record of a key may not give its last result.
-    select():                          Results, Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    split():                           Results, Observed, Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    flat_map_values():                 Copies,  Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    for_each():                        Results, Every,    Any,   Warn,      Unchanged, Rows,      Skips,  Passes;
-    sink(h: History):                  Results, Last,     Any,   Warn,      Unchanged, Rows,      h,      Passes;
-    dynamic_sink(h: History):          Results, Observed, Any,   Warn,      Unchanged, Rows,      h,      Passes;
-    to_stream():                       Stream,  Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    to_table():                        Table,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    aggregate():                       Results, Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    windowed(t: Timing):               Results, Every,    Any,   Warn,      Clock(t),  Rows,      Takes,  Passes;
-    suppress(t: Timing):               Results, Last,     Any,   Warn,      Clock(t),  Rows,      Takes,  Rejects;
-    rolling(t: Timing):                Results, Every,    Input, Reject,    Clock(t),  Features,  Takes,  Passes;
-    top_values():                      Results, Every,    Any,   Reject,    Unchanged, Rows,      Takes,  Rejects;
-    rank_rows():                       Results, Last,     Any,   Warn,      Unchanged, InputRows, Takes,  Rejects;
-    merge_rankings():                  Results, Last,     Any,   Reject,    Unchanged, Rows,      Takes,  Rejects;
+    //                                 output   values   updates   order  partitions time       state      history requests
+    // Merges, `peek`, and the nodes before the topic of a direct branch.
+    pass():                            Results, Kept,    Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    map_values():                      Results, Mapped,  Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    // Sources, internal sinks, and whatever else forwards each record or update, such as the operators of tables.
+    map():                             Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    filter():                          Results, Kept,    Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    filter_map_values():               Copies,  Mapped,  Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    // Changes the keys of records, so that the last record of a key may not give its last result.
+    select():                          Results, Other,   Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    split():                           Results, Kept,    Observed, Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    flat_map_values():                 Copies,  Other,   Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    for_each():                        Results, Other,   Every,    Any,   Warn,      Unchanged, Rows,      Skips,  Passes;
+    sink(h: History):                  Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      h,      Passes;
+    dynamic_sink(h: History):          Results, Other,   Observed, Any,   Warn,      Unchanged, Rows,      h,      Passes;
+    to_stream():                       Stream,  Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    to_table():                        Table,   Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    aggregate():                       Results, Other,   Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    // A group stays in the table when its last row has left.
+    table_aggregate():                 Results, Other,   Observed, Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    windowed(t: Timing):               Results, Other,   Every,    Any,   Warn,      Clock(t),  Rows,      Takes,  Passes;
+    // The first update of a key decides when the last is emitted.
+    suppress(t: Timing):               Results, Other,   Observed, Any,   Warn,      Clock(t),  Rows,      Takes,  Rejects;
+    rolling(t: Timing):                Results, Other,   Every,    Input, Reject,    Clock(t),  Features,  Takes,  Passes;
+    top_values():                      Results, Other,   Every,    Any,   Reject,    Unchanged, Rows,      Takes,  Rejects;
+    rank_rows():                       Results, Other,   Last,     Any,   Warn,      Unchanged, InputRows, Takes,  Rejects;
+    merge_rankings():                  Results, Other,   Last,     Any,   Reject,    Unchanged, Rows,      Takes,  Rejects;
     // A match can bring back the headers of a request that `to` has written.
-    stream_join(t: Time):              Results, Every,    Any,   Warn,      t,         Rows,      Takes,  MayKeep;
-    lookup(t: Time):                   Results, Every,    Input, Warn,      t,         Rows,      Takes,  Passes;
+    stream_join(t: Time):              Results, Other,   Every,    Any,   Warn,      t,         Rows,      Takes,  MayKeep;
+    lookup(t: Time):                   Results, Other,   Every,    Input, Warn,      t,         Rows,      Takes,  Passes;
     global_lookup(s: Arc<str>, h: History):
-                                       Results, Every,    Any,   Warn,      Unchanged, Global(s), h,      Passes;
-    subscriptions():                   Results, Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Rejects;
-    read_delayed():                    Results, Last,     Any,   Warn,      Unchanged, Delayed,   Takes,  Passes;
-    resume_records():                  Results, Every,    Any,   Warn,      Unchanged, Delayed,   Takes,  Collects;
-    send_keys():                       Results, Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Ends;
-    collect_rows():                    Results, Every,    Any,   Warn,      Unchanged, Parts,     Takes,  Collects;
-    admit_requests():                  Results, Every,    Any,   Warn,      Unchanged, Replies,   Takes,  Admits;
-    store_replies():                   Results, Every,    Any,   Warn,      Unchanged, Replies,   Takes,  Passes;
-    // `deduplicate`, and the processors that fill global and read-only stores.
-    store_processor():                 Results, Every,    Input, Warn,      Unchanged, Rows,      Takes,  Passes;
-    keyed_processor():                 Results, Every,    Input, Reject,    Unchanged, Rows,      Takes,  Passes;
-    processor(ms: Option<i64>):        Results, Observed, Input, Warn,      Hold(ms),  Custom,    Takes,
+                                       Results, Other,   Every,    Any,   Warn,      Unchanged, Global(s), h,      Passes;
+    subscriptions():                   Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Rejects;
+    read_delayed():                    Results, Other,   Last,     Any,   Warn,      Unchanged, Delayed,   Takes,  Passes;
+    resume_records():                  Results, Resumed, Every,    Any,   Warn,      Unchanged, Delayed,   Takes,  Collects;
+    resume_branch():                   Results, Resumed, Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    send_keys():                       Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Ends;
+    collect_rows():                    Results, Other,   Every,    Any,   Warn,      Unchanged, Parts,     Takes,  Collects;
+    admit_requests():                  Results, Kept,    Every,    Any,   Warn,      Unchanged, Replies,   Takes,  Admits;
+    store_replies():                   Results, Other,   Every,    Any,   Warn,      Unchanged, Replies,   Takes,  Passes;
+    deduplicate():                     Results, Kept,    Every,    Input, Warn,      Unchanged, Rows,      Takes,  Passes;
+    // The task of an ID, and the processors that fill global and read-only stores.
+    store_processor():                 Results, Other,   Every,    Input, Warn,      Unchanged, Rows,      Takes,  Passes;
+    keyed_processor():                 Results, Other,   Every,    Input, Reject,    Unchanged, Rows,      Takes,  Passes;
+    processor(ms: Option<i64>):        Results, Other,   Observed, Input, Warn,      Hold(ms),  Custom,    Takes,
                                                                                  if ms > Some(0) { Keeps } else { MayKeep };
     call(c: CallOrdering, p: Partitions, h: History):
-                                       Results, Observed, Any,   p,         Call(c),   Rows,      h,      Passes;
+                                       Results, Other,   Observed, Any,   p,         Call(c),   Rows,      h,      Passes;
 }
 
 impl Operator {

@@ -1,10 +1,15 @@
-//! Lets the sinks of one output topic share the repartition topic that an exact topology has added before one of them.
+//! Orders the records that several sinks of an exact topology write to one topic.
 //!
-//! With a topic each, different tasks would write the records of a key. Each sink now serializes its records into the
-//! shared topic, and one sink copies them to the output topic.
-use std::{any::TypeId, collections::BTreeMap, slice::from_ref, sync::Arc};
+//! Different tasks would write the records of a key, or some would overtake those that wait for an async call or a round
+//! trip. Each sink therefore serializes its records into a repartition topic, and one sink copies them to the output topic.
+use std::{any::TypeId, collections::BTreeMap, sync::Arc};
 
-use super::{Builder, GraphId, InternalTopic, Operator, SinkTarget, Step, TopicKind, TopologyWriter};
+use super::{
+    Builder, GraphId, InternalTopic, Operator, Risk, SinkTarget, TopicKind, TopologyWriter,
+    analysis::ordering::ranks,
+    attempt::Attempt,
+    node::{NodeKind, ancestors, async_settings},
+};
 use crate::engine::{NodeFactory, SourceFactory};
 
 /// A call of `to`, with the nodes that it needs to share a topic.
@@ -20,56 +25,94 @@ pub(crate) struct SharedOutput {
     pub(crate) second_sink: Arc<dyn NodeFactory>,
 }
 
-/// Rewrites the logical graph. Returns whether any sinks now share a topic.
-pub(super) fn share(builder: &mut Builder) -> bool {
+/// Returns the sinks of each topic for which sharing is an option. `plain` is the topology without it.
+pub(super) fn candidates<'a>(builder: &'a Builder, plain: &Attempt) -> impl Iterator<Item = Vec<&'a SharedOutput>> {
     let mut by_topic = BTreeMap::<_, Vec<_>>::new();
-    for output in std::mem::take(&mut builder.outputs) {
-        by_topic.entry(output.topic.clone()).or_default().push(output);
+    for output in &builder.outputs {
+        by_topic.entry(&output.topic).or_default().push(output);
     }
-    let mut has_shared = false;
-    for outputs in by_topic.into_values() {
-        // The first topic keeps its name, and so its waiting records, when a deployment adds a sink.
-        if let Some(owner) = outputs.iter().find(|output| output.repartition.is_some())
-            && outputs.len() > 1
-            && outputs.iter().all(|output| output.class == owner.class)
-        {
-            share_topic_of(builder, owner, &outputs);
-            has_shared = true;
-        }
-    }
-    has_shared
+    let accepts_any_order = builder.accepted.contains(&Risk::OutputOrder);
+    let is_unordered = move |output: &&SharedOutput| {
+        let name = &builder.nodes[output.sink.0].name;
+        plain.hazards.iter().any(|hazard| hazard.unordered_sink() == Some(name))
+    };
+    by_topic.into_values().filter(move |sinks| {
+        let is_option = match sinks.iter().any(|output| output.repartition.is_some()) {
+            // A topology that builds keeps its topics, because records may wait in them.
+            true => !accepts_any_order,
+            // For the sinks of different inputs, `merge` needs no topic.
+            false => accepts_any_order || !sinks.iter().any(is_unordered),
+        };
+        is_option && sinks.len() > 1 && sinks.iter().all(|output| output.class == sinks[0].class)
+    })
 }
 
-fn share_topic_of(builder: &mut Builder, owner: &SharedOutput, outputs: &[SharedOutput]) {
-    let named = |sink: &str, suffix: &str| -> Arc<str> { format!("{sink}-by-key-repartition{suffix}").into() };
-    let (name, site) = (
-        builder.nodes[owner.sink.0].name.clone(),
-        builder.nodes[owner.sink.0].site,
-    );
-    let topic = InternalTopic::repartition(&named(&name, ""), None);
-    let mut writers = Vec::new();
-    for output in outputs {
-        let (first, sink) = (
-            output.repartition.unwrap_or(output.sink),
-            &mut builder.nodes[output.sink.0],
-        );
-        sink.removed = output.repartition.is_some();
-        let (name, topic, factory) = (named(&sink.name, "-sink"), topic.clone(), output.first_sink.clone());
-        builder.nodes[first.0].write = Box::new(move |_, parents, writer| {
-            let target = SinkTarget::Internal(topic.clone());
-            writer.add_sink(&name, target, parents, Operator::map(), factory.clone());
-        });
-        writers.push(first);
+impl SharedOutput {
+    fn named(&self, builder: &Builder, suffix: &str) -> Arc<str> {
+        format!("{}-by-key-repartition{suffix}", builder.nodes[self.sink.0].name).into()
     }
-    let (source, sink) = (owner.source.clone(), owner.second_sink.clone());
-    let target = SinkTarget::Topic(owner.topic.clone());
-    let operator = Operator::output(&target, owner.class.1);
-    let reader = named(&name, "-source");
-    let write = move |reader: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
-        writer.added_sources.push(reader.clone());
-        writer.add_reader(reader, topic.clone(), TopicKind::Repartition, source.clone());
-        writer.add_sink(&name, target.clone(), from_ref(reader), operator.clone(), sink.clone());
+
+    /// Writes one of the logical nodes of this sink. [`write_second_sink`] decides on its topic.
+    pub(super) fn write_first_sink(
+        &self,
+        builder: &Builder,
+        id: GraphId,
+        parents: &[Arc<str>],
+        writer: &mut TopologyWriter,
+    ) {
+        if id == self.repartition.unwrap_or(self.sink) {
+            let (name, target) = (self.named(builder, "-sink"), SinkTarget::Topic(self.topic.clone()));
+            writer.add_sink(&name, target, parents, Operator::map(), self.first_sink.clone());
+        }
+    }
+}
+
+/// Returns the sink that names a topic. One that has a topic keeps it, with its waiting records, if a deployment adds a sink.
+fn owner<'a>(sinks: impl Iterator<Item = &'a SharedOutput>) -> Option<&'a SharedOutput> {
+    sinks.min_by_key(|output| (output.repartition.is_none(), output.sink))
+}
+
+/// Writes the repartition topics of these sinks, and the sink that copies their records.
+///
+/// They share one topic, unless they wait for different things: a writer must send its records in order. The topics are
+/// declared in the depth-first order of their sinks, which the results of one record then keep.
+pub(super) fn write_second_sink(builder: &Builder, sinks: &[&SharedOutput], writer: &mut TopologyWriter) {
+    let (nodes, ranks) = (&writer.nodes, ranks(&writer.nodes));
+    let waits = |n: &usize| async_settings(&nodes[*n]).is_some() || nodes[*n].topic_kind() == Some(TopicKind::Returns);
+    let mut first_sinks = Vec::from_iter(sinks.iter().filter_map(|output| {
+        let index = *writer.by_name.get(&output.named(builder, "-sink"))?;
+        Some((
+            *output,
+            index,
+            Vec::from_iter(ancestors(nodes, index).into_iter().filter(waits)),
+        ))
+    }));
+    first_sinks.sort_by_key(|(_, index, _)| &ranks[*index]);
+    let Some(main) = owner(sinks.iter().copied()) else {
+        return;
     };
-    let id = builder.add(&writers, reader, Step::ChangesValues, write);
-    builder.nodes[id.0].site = site;
+    writer.site = Some(builder.nodes[main.sink.0].site);
+    let mut readers = Vec::new();
+    for sharing in first_sinks.chunk_by(|a, b| a.2 == b.2) {
+        let owner = owner(sharing.iter().map(|(output, ..)| *output)).unwrap_or(main);
+        let (topic, reader) = (
+            InternalTopic::repartition(&owner.named(builder, ""), None),
+            owner.named(builder, "-source"),
+        );
+        for (_, index, _) in sharing {
+            if let NodeKind::Sink { target, .. } = &mut writer.nodes[*index].kind {
+                *target = SinkTarget::Internal(topic.clone());
+            }
+        }
+        writer.added_sources.push(reader.clone());
+        writer.add_reader(&reader, topic, TopicKind::Repartition, main.source.clone());
+        readers.push(reader);
+    }
+    if readers.len() > 1 {
+        writer.copartition(&readers);
+    }
+    let (name, target) = (&builder.nodes[main.sink.0].name, SinkTarget::Topic(main.topic.clone()));
+    let operator = Operator::output(&target, main.class.1);
+    writer.add_sink(name, target, &readers, operator, main.second_sink.clone());
+    writer.site = None;
 }

@@ -59,7 +59,9 @@ pub(crate) struct TopologyWriter {
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Like `added_sources`, for sub-topologies that are numbered after those.
     pub(crate) last_sources: Vec<Arc<str>>,
-    pub(super) round_trips: super::round_trips::RoundTrips,
+    pub(super) choices: super::search::Choices,
+    /// The factory of each source as it was added, before the checks of requests have wrapped it.
+    pub(super) declared_sources: HashMap<Arc<str>, Source>,
     /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.
     pub(crate) hashed_sources: HashMap<Arc<str>, Arc<super::Route>>,
     /// The table operators that depend on old values, by name.
@@ -153,6 +155,7 @@ impl TopologyWriter {
             self.check_not_yet_read(name, topic.name());
             self.record_site(topic.name());
         }
+        self.declared_sources.insert(name.clone(), factory.clone());
         let kind = NodeKind::Source {
             topics,
             kind,

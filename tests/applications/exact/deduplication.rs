@@ -190,7 +190,7 @@ async fn a_duplicate_request_gets_no_result_also_after_an_upgrade() {
     site.env.cluster.create_request_topics(&["requests"], 3).unwrap();
     let requests = |builder: &StreamsBuilder| builder.requests(Consumed::<String, i64>::topic("requests"), "out");
     let old = exact(|builder| {
-        let once = (requests(builder).map_values(|n| Opaque(*n))).deduplicate_with(|_, n| n.0, within, "once");
+        let once = (requests(builder).flat_map_values(|n| [Opaque(*n)])).deduplicate_with(|_, n| n.0, within, "once");
         once.map_values(|n| n.0).reply();
     });
     let new = exact(|builder| requests(builder).deduplicate_with(|_, n| *n, within, "once").reply());
@@ -229,20 +229,24 @@ async fn records_that_are_later_than_max_delay_keep_the_order_of_their_key() {
 }
 
 #[test]
-fn records_that_never_return_block_their_task_only_for_a_minute() {
+fn missing_records_are_given_up_and_counted_only_when_no_stall_can_explain_them() {
     let driver = TopologyTestDriver::new(&topology(Shape::Plain)).unwrap();
     // Five records are sent, and none has returned.
     let progress = [5_u64, 0, 0, 0].map(u64::to_be_bytes).concat();
     let order = driver.key_value_store("once-order", BytesSerde, BytesSerde).unwrap();
     order.put(&vec![0xff], &progress, 0).unwrap();
     let output = driver.output("out", StringSerde, I64Serde).unwrap();
-    let pipe = |value: i64| {
-        driver.pipe_at("in", Some("a".to_owned()), value, value).unwrap();
+    let pipe = |value: i64, time: i64| {
+        driver.pipe_at("in", Some("a".to_owned()), value, time).unwrap();
         output.read_values().unwrap()
     };
-    assert!(pipe(1).is_empty() && pipe(2).is_empty());
-    driver.advance_wall_clock(seconds(61)).unwrap();
-    assert_eq!((pipe(3), pipe(4)), (vec![1, 2, 3], vec![4]));
+    assert!(pipe(1, 1).is_empty() && pipe(2, 2).is_empty());
+    // Late input can return for any time while the task of the missing records is down.
+    driver.advance_wall_clock(hours(1)).unwrap();
+    assert_eq!((pipe(3, 3), driver.dropped_records()), (vec![], 0));
+    let now = driver.wall_clock_ms();
+    assert_eq!((pipe(4, now), pipe(5, now)), (vec![1, 2, 3, 4], vec![5]));
+    assert_eq!(driver.dropped_records(), 5);
 }
 
 #[tokio::test]
@@ -279,13 +283,13 @@ fn equal_floats_are_one_id() {
     assert_eq!(super::implied::drive(&driver, &[(3, 0), (-3, 1), (10, 2)]), [3, 10]);
 }
 
-/// A value without a serde, for which `build()` gives the topology of earlier releases.
+/// A value without a serde. After `flat_map_values`, `build()` then gives the topology of earlier releases.
 struct Opaque(i64);
 
 fn earlier(builder: &StreamsBuilder) -> Stream {
     let opaque = builder
         .stream::<Option<String>, i64>("in")
-        .map_values(|value| Opaque(*value));
+        .flat_map_values(|value| [Opaque(*value)]);
     let once = opaque.deduplicate_with(|_, value| id(value.0), millis(WITHIN_MS.unsigned_abs()), "once");
     once.map_values(|value| value.0)
 }

@@ -165,14 +165,16 @@ fn no_topic_is_added_where_the_order_is_defined() {
     assert_eq!(internal_topics(&topology), 2);
 }
 
-/// `build()` has no serde for it unless one is registered, and then cannot add a topic.
+/// `build()` does not know what its serde skips, so it adds no topic to a program that builds without.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Message(String);
 
 /// The direct branch has a hold, which the other one lacks.
-fn counts_with_accepted_race(has_serde: bool) -> Topology {
+fn counts_with_race(is_accepted: bool) -> Topology {
     exact(|b| {
-        b.accept(Risk::Feedback);
+        if is_accepted {
+            b.accept(Risk::Feedback);
+        }
         b.event_time(EventTime::default().max_delay(millis(50)));
         let latest = b.table_with::<String, String>("in", "latest");
         let sent = latest.to_stream().filter_map_values(Option::clone);
@@ -184,15 +186,13 @@ fn counts_with_accepted_race(has_serde: bool) -> Topology {
             out.emit(n.to_string());
         });
         total.to("out");
-        if has_serde {
-            b.default_serde::<Message>(json());
-        }
+        b.default_serde::<Message>(json());
     })
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_accepted_the_race_continues_on_its_state() {
-    let (before, after) = (counts_with_accepted_race(false), counts_with_accepted_race(true));
+    let (before, after) = (counts_with_race(true), counts_with_race(false));
     let (env, input) = (cluster(), messages());
     write(&env, &input[..100]);
     catch_up(&env, &before).await;

@@ -99,3 +99,36 @@ async fn another_key_serde_for_only_the_repartition_topic_is_rejected() {
         .unwrap_err();
     assert_error(&error, ErrorKind::TopologyChanged, "key encoding");
 }
+
+#[tokio::test]
+async fn the_tombstone_of_an_extended_session_is_not_late_because_of_another_key() {
+    use super::sequential::{by_key, event, on_cluster};
+    let topology = super::implied::exact(|builder| {
+        let sessions = SessionWindows::of(minutes(1)).grace(seconds(0));
+        let counts = builder
+            .stream::<String, i64>("in")
+            .group_by_key()
+            .windowed_by(sessions)
+            .count();
+        let ended = counts
+            .to_stream()
+            .map(|session, count| (session.key.clone(), i64::from(count.is_none())));
+        let windows = ended
+            .group_by_key()
+            .windowed_by(TimeWindows::of(seconds(1)).grace(seconds(0)));
+        let sums = windows.reduce(|sum, n| sum + n).to_stream();
+        sums.map(|window, sum| (window.key.clone(), *sum)).to("out");
+    });
+    let events = [
+        event("in", "a", 0, 0),
+        event("in", "b", 0, 20_000),
+        event("in", "a", 0, 30_000),
+    ];
+    let expected = [("a", 0), ("b", 0), ("a", 1), ("a", 0)].map(|(key, sum)| (Some(key.to_owned()), Some(sum)));
+    for partitions in [1, 8] {
+        assert_eq!(
+            on_cluster(&topology, &events, partitions).await,
+            by_key(expected.clone())
+        );
+    }
+}

@@ -4,6 +4,7 @@ use millstream::prelude::*;
 use super::{
     backlog::{Input, Output, catch_up, cluster, internal_topics, on_cluster, on_driver, read, record, write},
     implied::exact,
+    sequential::{by_key, event, simulate, simulator},
 };
 
 /// Each record has three items, which go to five keys.
@@ -67,5 +68,25 @@ async fn a_program_that_accepts_any_order_keeps_its_topics() {
     catch_up(&env, &exact(verdicts)).await;
     for (key, values) in read(&env, "out") {
         assert_eq!((values.len(), &values[30..]), (60, &expected()[&key][30..]));
+    }
+}
+
+#[test]
+fn records_do_not_overtake_those_of_another_sink_that_wait_for_a_call() {
+    for changes_key in [false, true] {
+        let topology = exact(|b| {
+            let input = b.stream::<String, i64>("in");
+            let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(-call.value) };
+            let results = input.map_values_async(call, Async::named("call"));
+            match changes_key {
+                true => results.select_key(|key, _| key.clone()).to("out"),
+                false => results.to("out"),
+            }
+            input.to("out");
+        });
+        let events = Vec::from_iter((1..=20).map(|n| event("in", "a", n, n)));
+        let expected = by_key((1..=20).flat_map(|n| [-n, n]).map(|n| (Some("a".to_owned()), Some(n))));
+        assert_eq!(simulate(&simulator(&topology, &events, 2), 1), expected);
+        assert_eq!(topology.warnings(), [""; 0]);
     }
 }

@@ -2,25 +2,29 @@
 //!
 //! It returns to the task that has sent it, so the operators downstream keep their tasks, partitions and stores.
 //! Duplicates and records without an ID make the same trip, because the task must restore the order of its input.
+//!
+//! In the topic by ID, the key is the ID. The value is `partition(4) number(8) record`: the task that has sent the record,
+//! its number in that task's [`Sequence`], and the record as in `carried/message.rs`. An empty value is an ID that an earlier
+//! deployment has stored. The value that returns is `number(8) record`, without the record if it is a duplicate.
 use std::{rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, WindowStore};
 
-use super::{
-    ids::{SeenIds, has_passed, pass},
-    message::Message,
-};
+use super::ids::{SeenIds, has_passed, pass};
 use crate::{
     engine::{
         Children, ProcessError, ProcessResult, Receiver, Record, Stamp, TaskContext,
         backfill::{Cursor, StoredRows},
-        receiver::handle_downstream_error,
     },
-    operators::{join_many::WaitingRecord, requests::Hop, sequence::Sequence},
+    operators::{
+        carried::{Packer, Unpacker},
+        join_many::WaitingRecord,
+        requests::Hop,
+        sequence::Sequence,
+    },
     serde::{
-        BytesSerde, SerdeError, SharedSerde,
+        BytesSerde, SharedSerde,
         framing::{Malformed, Reader},
-        read, write, write_key,
     },
     table::faults,
 };
@@ -31,34 +35,17 @@ fn malformed(node: &Arc<str>) -> Box<ProcessError> {
     faults::read(node, Malformed.into())
 }
 
-pub(super) struct RecordSerdes<K, V> {
-    pub(super) key: SharedSerde<K>,
-    pub(super) value: SharedSerde<V>,
-}
-
 pub(super) struct Sender<K, V> {
-    pub(super) serdes: Arc<RecordSerdes<K, V>>,
+    pub(super) packer: Packer<K, V>,
     pub(super) sequence: Sequence,
     pub(super) sink: Children<Id, Vec<u8>>,
 }
 
 impl<K, V> Sender<K, V> {
-    pub(super) fn send(&self, cx: &TaskContext, node: &Arc<str>, id: Id, record: Record<'_, K, V>) -> ProcessResult {
-        let (mut key, mut value) = (Vec::new(), Vec::new());
-        let serialize = || -> Result<_, SerdeError> {
-            let has_key = write_key(&*self.serdes.key, record.key, &mut key)?;
-            Ok((has_key, write(&*self.serdes.value, record.value, &mut value)?))
-        };
-        let (has_key, has_value) = (cx.call(node, serialize)?).map_err(|e| faults::write("record", node, e))?;
-        let message = Message {
-            key: has_key.then_some(&key),
-            value: has_value.then_some(&value),
-            stream_time: cx.stream_time(),
-            origin: cx.current_context(),
-        };
+    pub(super) fn send(&self, cx: &TaskContext, id: Id, record: Record<'_, K, V>) -> ProcessResult {
         self.sequence.send(|number| {
             let mut bytes = [&cx.task_partition().to_be_bytes()[..], &number.to_be_bytes()].concat();
-            message.write(&mut bytes);
+            self.packer.pack(cx, &record, &mut bytes)?;
             let record = Record::new(&id, &bytes, record.timestamp, record.headers);
             Ok(!cx.drops_records(|| self.sink.forward(cx, record))?)
         })
@@ -132,26 +119,13 @@ impl Receiver<Id, Vec<u8>> for Judge {
     }
 }
 
-/// Deserializes a record, and runs the operators downstream.
-pub(super) type Forward = Box<dyn Fn(&TaskContext, &Message<'_>, &Headers) -> ProcessResult>;
-
-impl<K: 'static, V: 'static> RecordSerdes<K, V> {
-    pub(super) fn forward_to(self: Arc<Self>, node: Arc<str>, children: Children<K, V>) -> Forward {
-        Box::new(move |cx, message, headers| {
-            let decode = || Ok((read(&*self.key, message.key)?, read(&*self.value, message.value)?));
-            let (key, value) = cx.call(&node, decode)?.map_err(|e| faults::read(&node, e))?;
-            children.forward(cx, Record::new(&key, &value, message.origin.timestamp, headers))
-        })
-    }
-}
-
 /// Forwards the records that return, in the order in which they were sent.
 pub(super) struct Resume {
     pub(super) node: Arc<str>,
     pub(super) sequence: Sequence,
     pub(super) local_store: Arc<str>,
     pub(super) hop: Hop,
-    pub(super) forward: Forward,
+    pub(super) unpacker: Unpacker,
 }
 
 impl Resume {
@@ -163,14 +137,10 @@ impl Resume {
             if reader.is_empty() {
                 return Ok(());
             }
-            let message = Message::read(reader, timestamp).map_err(|_| malformed(&self.node))?;
-            cx.resume(&message.origin, message.stream_time, number, &|| {
-                pass(cx, &self.local_store, || {
-                    (self.forward)(cx, &message, headers)
-                        .or_else(|error| cx.operator_failed(error, timestamp, headers))
-                        .or_else(|error| handle_downstream_error(cx, error, timestamp, headers))
+            self.unpacker
+                .unpack(cx, (reader, number), (timestamp, headers), &|forward| {
+                    pass(cx, &self.local_store, forward)
                 })
-            })
         })
     }
 }

@@ -10,14 +10,18 @@ use std::{collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc, time::Durat
 use millstream_state::StoreKind;
 
 use super::{
-    by_id::{Id, Judge, RecordSerdes, Resume, Sender, stored_ids},
+    by_id::{Id, Judge, Resume, Sender, stored_ids},
     ids::SeenIds,
     stage::{IdOf, LocalIds, Next, Stage},
 };
 use crate::{
     engine::{NodeFactory, backfill::TableRole, port},
     operators::{
-        prefixed_keys::PrefixedKeys, repartition::added_repartition, requests::Hop, returns::add_return_topic,
+        carried::{Carrier, RecordSerdes},
+        prefixed_keys::PrefixedKeys,
+        repartition::added_repartition,
+        requests::Hop,
+        returns::add_return_topic,
         sequence::Sequence,
     },
     serde::{BytesSerde, OptionSerde, SharedSerde},
@@ -67,9 +71,9 @@ pub(super) struct Deduplication<K, V> {
 
 /// What a stage does after it has read its store.
 enum NextPlan<K, V> {
-    Forward,
+    Forward { is_retired: bool },
     PerKey(Arc<str>),
-    ById(Arc<RecordSerdes<K, V>>, Arc<str>),
+    ById(Arc<Carrier<K, V>>, Arc<str>),
 }
 
 /// Adds a store whose rows are in the partition of their key.
@@ -121,7 +125,18 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
             node.write_repartitioned = Some(Box::new(move |name, parents, writer| {
                 let first: Arc<str> = format!("{name}-local").into();
                 let key = writer.event_time.ordering_slack().map(|_| key.clone());
-                plan.write_stage(writer, (&first, parents), &plan.stores[0], key, NextPlan::Forward);
+                let is_retired = match plan.scope {
+                    Scope::Task => false,
+                    Scope::Topology(..) => writer.may_add_round_trip(name),
+                    Scope::Key(_) => true,
+                };
+                plan.write_stage(
+                    writer,
+                    (&first, parents),
+                    &plan.stores[0],
+                    key,
+                    NextPlan::Forward { is_retired },
+                );
                 let source = add_topic(first, writer);
                 plan.write_last_stage(writer, from_ref(&source), &plan.stores[1], &[source.clone()].into());
             }));
@@ -141,6 +156,7 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
         sources: &BTreeSet<Arc<str>>,
     ) {
         let (name, mut replacement) = (&self.name, self.stores[2].clone());
+        let in_task = NextPlan::Forward { is_retired: false };
         match &self.scope {
             Scope::Key(key) => {
                 let next = NextPlan::PerKey(replacement.spec.name.clone());
@@ -155,23 +171,24 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
                 (replacement.serdes, replacement.text) = (None, None);
                 add_placed_ids(writer, replacement, name);
             }
-            Scope::Topology(Some(serdes), route) if writer.may_add_round_trip(name) => {
+            Scope::Topology(serdes, route) => {
+                let carrier = Carrier::new(writer, parents, serdes.clone());
+                if !carrier.is_lossless() || !writer.may_add_round_trip(name) {
+                    let hazard = only_in_task(name, carrier.is_lossless(), carrier.has_serdes());
+                    writer.hazards.push(hazard);
+                    return self.write_stage(writer, (name, parents), store, None, in_task);
+                }
                 let [sender, order] = ["sender", "order"].map(|suffix| Arc::from(format!("{name}-{suffix}")));
-                let next = NextPlan::ById(serdes.clone(), Arc::clone(&order));
+                let next = NextPlan::ById(carrier.clone(), Arc::clone(&order));
                 self.write_stage(writer, (&sender, parents), store, None, next);
                 writer.add_store(Sequence::define(&order), from_ref(&sender));
                 let judge = write_judge(writer, (name, &sender), route, (store, replacement), self.within_ms);
                 let source = add_return_topic(writer, &format!("{name}-return"), &judge, sources);
-                let resume = resume(serdes.clone(), order.clone(), store.spec.name.clone());
+                let resume = resume(carrier, order.clone(), store.spec.name.clone());
                 writer.add_processor(name, &[source], Operator::resume_records(), resume);
                 writer.connect(name, &order);
             }
-            scope => {
-                if let Scope::Topology(serdes, _) = scope {
-                    writer.hazards.push(only_in_task(name, serdes.is_some()));
-                }
-                self.write_stage(writer, (name, parents), store, None, NextPlan::Forward);
-            }
+            Scope::Task => self.write_stage(writer, (name, parents), store, None, in_task),
         }
     }
 
@@ -183,22 +200,18 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
         key: Option<SharedSerde<K>>,
         next: NextPlan<K, V>,
     ) {
-        let is_retired = match &self.scope {
-            Scope::Task => false,
-            Scope::Topology(serdes, _) => serdes.is_some() && writer.may_add_round_trip(&self.name),
-            Scope::Key(_) => true,
-        };
+        let is_retired = !matches!(next, NextPlan::Forward { is_retired: false });
         let (id, within_ms, store_name) = (self.id.clone(), self.within_ms, store.spec.name.clone());
         let stage = factory(move |scope| {
             let ids = SeenIds::open(scope, &store_name, within_ms)?;
-            let defers_equal_keys = matches!(next, NextPlan::Forward);
+            let defers_equal_keys = matches!(next, NextPlan::Forward { .. });
             let next = match &next {
-                NextPlan::Forward => Next::Forward(scope.children()?),
+                NextPlan::Forward { .. } => Next::Forward(scope.children()?),
                 NextPlan::PerKey(store) => Next::PerKey(SeenIds::open(scope, store, within_ms)?, scope.children()?),
-                NextPlan::ById(serdes, order) => {
+                NextPlan::ById(carrier, order) => {
                     scope.hooks.table.rows = Some(stored_ids(&ids, scope.children()?));
                     Next::ById(Sender {
-                        serdes: serdes.clone(),
+                        packer: carrier.packer(scope, false),
                         sequence: Sequence::open(scope, order)?,
                         sink: scope.children()?,
                     })
@@ -216,7 +229,7 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
                 next,
             }))
         });
-        writer.add_processor(name, parents, Operator::store_processor(), stage);
+        writer.add_processor(name, parents, Operator::deduplicate(), stage);
         let mut store = store.clone();
         store.memory_ms = if is_retired { 0 } else { store.memory_ms };
         add_ids(writer, store, name);
@@ -242,10 +255,19 @@ pub(super) fn record_serdes<K: 'static, V: 'static>(
     })
 }
 
-fn only_in_task(name: &Arc<str>, has_serdes: bool) -> Hazard {
-    let cause = match has_serdes {
-        true => "its results meet records or stores that do not wait for them; call repartition() on the other branch",
-        false => "its key or value type has no serde; call `builder.default_serde(..)` before it",
+fn only_in_task(name: &Arc<str>, is_lossless: bool, has_serdes: bool) -> Hazard {
+    let cause = match (is_lossless, has_serdes) {
+        (true, _) => {
+            "its results meet a store or records that do not wait for them, or another topic has one of its names; call \
+             repartition() on the other branch, join a copy of a table that is also joined upstream, or rename it"
+        }
+        (false, true) => {
+            "its values depend on more than `map_values` and their source record, and a topic would lose any field that \
+             their serde skips; call repartition() before it if there is none"
+        }
+        (false, false) => {
+            "its key or value type has no serde; call `builder.default_serde(..)` first, and repartition() before it"
+        }
     };
     let text = format!(
         "{name} finds a duplicate only in the partition of its original, because {cause}, or use deduplicate_per_key if \
@@ -301,7 +323,7 @@ fn write_judge(
 }
 
 fn resume<K: 'static, V: 'static>(
-    serdes: Arc<RecordSerdes<K, V>>,
+    carrier: Arc<Carrier<K, V>>,
     order: Arc<str>,
     local_store: Arc<str>,
 ) -> Arc<dyn NodeFactory> {
@@ -311,7 +333,7 @@ fn resume<K: 'static, V: 'static>(
             sequence: Sequence::open(scope, &order)?,
             local_store: local_store.clone(),
             hop: Hop::take(scope)?,
-            forward: serdes.clone().forward_to(scope.name().clone(), scope.children()?),
+            unpacker: carrier.unpacker(scope)?,
         }))
     })
 }

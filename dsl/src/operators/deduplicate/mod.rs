@@ -2,7 +2,6 @@
 mod by_id;
 mod graph;
 mod ids;
-mod message;
 mod stage;
 
 use std::{sync::Arc, time::Duration};
@@ -31,10 +30,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///
     /// A duplicate may have any key, or none, and be in any partition. Each record goes through the topic
     /// `NAME-by-id-repartition` to the store `NAME-by-id-store`, and back to its task through `NAME-return-repartition`.
-    /// The serdes of the stream must therefore read what they write. The store `NAME-order` restores the order.
+    /// The store `NAME-order` restores the order.
     ///
-    /// `build()` omits these topics and warns if a type has no serde, or if the results meet records or stores of the
-    /// same input that would not wait for them. The next section then applies.
+    /// The record returns unchanged, also with a field that its serde skips. Unless its key and value are numbers, strings
+    /// or bytes, the source record travels in its place, and `map_values` and `filter_map_values` upstream are called again.
+    ///
+    /// `build()` omits these topics and warns if such a value comes from another operator, such as a join or
+    /// `flat_map_values`: call [`repartition`](Self::repartition) first. It does so too if the results meet a store that
+    /// their own input writes. The next section then applies.
     ///
     /// # Under `StreamsBuilder::new()`
     ///

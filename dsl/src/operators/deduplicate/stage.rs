@@ -99,7 +99,7 @@ impl<K, V> Stage<K, V> {
             Next::Forward(children) | Next::PerKey(_, children) => {
                 pass(cx, self.local.ids.store.name(), || children.forward(cx, record))
             }
-            Next::ById(sender) => sender.send(cx, &self.node, id, record),
+            Next::ById(sender) => sender.send(cx, id, record),
         }
     }
 }

@@ -224,7 +224,9 @@ fn set_row<VO: 'static>(
     response: &mut SubscriptionResponse,
 ) -> Result<(), SerdeError> {
     cx.encoded.write(&**serde, row, &mut response.foreign)?;
-    response.is_empty_row = response.foreign.is_empty() && cx.exact_rules.is_exact && !serde.is_null(row);
+    // `None` deletes a row, but `()` has no other value with which the row could exist.
+    let exists = !serde.is_null(row) || size_of::<VO>() == 0;
+    response.is_empty_row = response.foreign.is_empty() && cx.exact_rules.is_exact && exists;
     Ok(())
 }
 

@@ -93,6 +93,7 @@ impl<V: 'static> Rolling<V> {
             // Its grace period only keeps a record from being dropped. Earlier results have missed that record.
             grace_ms: 0,
             holds: false,
+            backdates_ms: 0,
         };
         let definition = Arc::new(Definition {
             plan,

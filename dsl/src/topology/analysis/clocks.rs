@@ -72,10 +72,14 @@ pub(super) fn plan(
     let detached_from_clock = detached_from_clock(writer, subtopologies, time, |n| lanes[n].len() == 1);
     let nodes = &writer.nodes;
     let clock = |index: usize| {
-        let lag_ms = operator_parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
+        let has_due_work = operator_parts(nodes, index).any(|part| due_work_nodes.contains(&part));
+        // Without due work, the other keys of its task would decide whether a backdated result is late.
+        let backdated_ms = |flow: &EventTimeFlow| if has_due_work { 0 } else { flow.backdated_ms };
+        let lags =
+            operator_parts(nodes, index).map(|part| flows[part].lag_ms.saturating_add(backdated_ms(&flows[part])));
+        let lag_ms = lags.max()?;
         // `suppress` waits for the window end. Sliding and session windows include their end, so it waits 1 ms more.
         let inclusive_end = i64::from(is_window_suppression(&nodes[index]) && flows[index].has_inclusive_end);
-        let has_due_work = operator_parts(nodes, index).any(|part| due_work_nodes.contains(&part));
         let clock = NodeClock {
             lag_ms: lag_ms.saturating_add(inclusive_end),
             lane: lanes[index].first().copied().filter(|_| has_due_work),

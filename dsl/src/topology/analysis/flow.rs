@@ -36,6 +36,8 @@ pub(crate) struct Flow {
 #[derive(Clone, Default)]
 pub(crate) struct EventTimeFlow {
     pub(super) lag_ms: i64,
+    /// By how much more a timestamp can be behind, because an operator has dated a result back.
+    pub(super) backdated_ms: i64,
     /// The number of topics between the application's input and the node.
     pub(super) stage: u32,
     /// The nearest windowed aggregations upstream. `span_ms` and `has_inclusive_end` describe their windows.
@@ -151,6 +153,7 @@ impl Times<'_> {
         for from in upstream {
             let from = self.flow_out_of(from);
             flow.lag_ms = flow.lag_ms.max(from.lag_ms);
+            flow.backdated_ms = flow.backdated_ms.max(from.backdated_ms);
             flow.span_ms = flow.span_ms.max(from.span_ms);
             flow.stage = flow.stage.max(from.stage + u32::from(is_source));
             flow.self_written_sources.extend(from.self_written_sources);
@@ -185,6 +188,8 @@ impl Times<'_> {
             if timing.holds {
                 flow.lag_ms = flow.lag_ms.saturating_add(span_ms);
                 flow.delaying_nodes.insert(index);
+            } else if self.is_exact {
+                flow.backdated_ms = flow.backdated_ms.saturating_add(timing.backdates_ms);
             }
         }
         flow

@@ -13,8 +13,9 @@ use std::{
 use super::time_flow::TimeFlow;
 use crate::topology::{
     SinkTarget, SortBounds, SourceTopics, StoreBuilder, Subtopology, TopicKind, TopicRef, TopologyWriter,
-    node::{Node, NodeKind, descendants, internal_sink, is_internal, parents, reachable, store_owner, topic_readers},
-    operator::{Output, Time},
+    derivation::senders,
+    node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
+    operator::{Output, Time, Values},
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
@@ -227,9 +228,10 @@ pub(super) fn plan(
         plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.duplicates_records;
         plan.sources.extend_from_slice(&source.topics);
     }
+    let ranks = ranks(nodes);
     for lane in &mut plan.lanes {
         lane.topics
-            .sort_by_cached_key(|topic| topic_readers(nodes, topic).map(|n| rank_in_lane(nodes, n)).min());
+            .sort_by_cached_key(|topic| topic_readers(nodes, topic).map(|n| &ranks[n]).min());
     }
     for topic in &plan.sources {
         let feeders = || {
@@ -253,16 +255,21 @@ pub(super) fn plan(
     (plan, conflicts)
 }
 
-/// Ties go by the order of declaration. The topic of a direct branch takes the place of the input that it continues, so a
-/// record still precedes those that derive from it. The branches of one input keep their depth-first order.
-fn rank_in_lane(nodes: &[Node], index: usize) -> Vec<usize> {
-    match nodes[index].topic_kind() {
-        Some(TopicKind::DirectBranch) | None => {
-            let upstream = parents(nodes, index).into_iter().map(|n| rank_in_lane(nodes, n));
-            [upstream.min().unwrap_or_default(), vec![index]].concat()
-        }
-        Some(_) => vec![index],
+/// Returns a sort key for each node. Ties between topics go by the order of declaration. A topic whose records are resumed
+/// takes the place of the branch that it continues, so the branches of one input keep their depth-first order, and a
+/// record still precedes those that derive from it.
+pub(crate) fn ranks(nodes: &[Node]) -> Vec<Vec<usize>> {
+    let mut ranks = Vec::<Vec<usize>>::new();
+    for (index, node) in nodes.iter().enumerate() {
+        let resume = node
+            .children
+            .iter()
+            .find(|n| nodes[**n].operator.values == Values::Resumed);
+        let upstream = resume.map_or_else(|| node.parents.clone(), |resume| senders(nodes, *resume));
+        let first = upstream.iter().filter_map(|n| ranks.get(*n)).min();
+        ranks.push(first.into_iter().flatten().copied().chain([index]).collect());
     }
+    ranks
 }
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.

@@ -6,7 +6,7 @@ use crate::{
     engine::exact::RefusedTopic,
     topology::{
         Hazard, Risk, TopicKind, TopicRef,
-        node::{is_internal, same_topic, topics_read},
+        node::{ancestors, async_settings, is_internal, same_topic, topics_read},
     },
 };
 
@@ -26,10 +26,11 @@ pub(super) fn unordered(plan: &Plan<'_>, sink: usize) -> Option<Hazard> {
         return None;
     }
     let (topic, own) = (nodes[sink].sink_topic(), inputs(plan, sink));
+    let first = same_topic(nodes, sink).next()?;
     let cause = if own.len() > 1 {
         "an input meets records derived from itself; call repartition() on the direct branch"
-    } else if own == inputs(plan, same_topic(nodes, sink).next()?) {
-        return None;
+    } else if own == inputs(plan, first) {
+        return overtaken(plan, sink, first);
     } else if topic.is_some() {
         "an earlier `to` writes it from other tasks; use `first.merge(&second).to(..)`"
     } else {
@@ -43,6 +44,29 @@ pub(super) fn unordered(plan: &Plan<'_>, sink: usize) -> Option<Hazard> {
     } else {
         hazard.unless_accepted(Risk::OutputOrder)
     })
+}
+
+/// Checks whether the records of two sinks of one topic wait for different async calls or foreign-key joins.
+fn overtaken(plan: &Plan<'_>, sink: usize, first: usize) -> Option<Hazard> {
+    let (nodes, name) = (plan.nodes, &plan.nodes[sink].name);
+    let calls = |sink: usize| (ancestors(nodes, sink).into_iter()).filter(|n| async_settings(&nodes[*n]).is_some());
+    let lane = |n: &usize| plan.order.lane_of(nodes[*n].source_topics().first()?);
+    let lanes = |sink: usize| BTreeSet::from_iter(plan.flows[sink].inputs.iter().map(lane));
+    let (risk, cause) = match plan.writer.event_time.exact {
+        true if !calls(sink).eq(calls(first)) => (
+            Risk::Reordering,
+            "only some wait for an async call; use CallOrder::Input and `to` with one key type, or merge first and call \
+             afterwards",
+        ),
+        true if lanes(sink) != lanes(first) => (
+            Risk::IntermediateResults,
+            "they wait for different foreign-key joins; merge the streams first",
+        ),
+        _ => return None,
+    };
+    let text =
+        format!("the records of {name} and of an earlier sink can reach one topic in any order, because {cause}");
+    Some(Hazard::tolerated(name, risk.offer(&text)).unless_accepted(risk))
 }
 
 /// Returns the topics that a dynamic sink must not choose, because `build()` would refuse them in `to`.

@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use super::Plan;
 use crate::topology::{
     Hazard, Risk, TopicKind,
-    node::{clock_users, operator_parts, parents, reachable, store_owner, timing},
+    node::{clock_users, operator_parts, parents, reachable, same_topic, store_owner, timing},
     operator::{Order, Span, Updates},
 };
 
@@ -38,10 +38,17 @@ pub(super) fn unsettled_updates(plan: &Plan<'_>, source: usize) -> Option<Hazard
     };
     let mut required = order_sensitive_after(plan, source);
     let reached = plan.reached_by(|flow| is_exact && flow.unsettled_records.contains(&source));
-    let observers = BTreeSet::from_iter(reached.filter(|n| nodes[*n].observes_updates()).chain(required.clone()));
+    let mut observers = BTreeSet::from_iter(reached.filter(|n| nodes[*n].observes_updates()).chain(required.clone()));
     required.extend(
         (observers.iter()).filter(|n| nodes[**n].operator.updates != Updates::Observed || nodes[**n].has_state()),
     );
+    // Released programs build with these observers: table operators, and the sinks that share a topic.
+    let has_other_writers = |n: usize| nodes[n].sink_topic().is_some() && same_topic(nodes, n).count() > 1;
+    let reached = plan.reached_by(|flow| is_exact && flow.repartitions.contains(&source));
+    observers.extend(reached.filter(|n| {
+        nodes[*n].operator.updates != Updates::Last
+            || (plan.flows[*n].unsettled_records.contains(&source) && has_other_writers(*n))
+    }));
     let names = names(plan, &observers)?;
     let child = |n: usize| nodes[n].children.first().copied().unwrap_or(n);
     // The source of the responses feeds the resolver, which feeds the node of the join result.

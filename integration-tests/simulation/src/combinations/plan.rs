@@ -271,6 +271,14 @@ pub(super) struct RollingOp {
 }
 
 impl Op {
+    /// Returns whether the rows of the second input are only looked up, so that its updates give no result.
+    pub(super) fn only_reads_table(self) -> bool {
+        matches!(
+            self,
+            Self::Lookup { .. } | Self::LookupBeforeUpdate | Self::ManyRows { .. }
+        )
+    }
+
     pub(super) const fn filter(modulus: i64) -> Self {
         let by = Selection::Filter;
         Self::Filter { modulus, by }

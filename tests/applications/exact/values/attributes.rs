@@ -181,9 +181,6 @@ const OPERATORS: &[(&str, Operator)] = &[
             .flat_map_values(|list| Some(list.as_ref()?.first()?.0.clone()))
     }),
     ("key", as_key),
-    ("deduplicate", |b| {
-        samples(b, "other").deduplicate(|key, _| key.clone(), minutes(1))
-    }),
 ];
 
 /// Writes 1 for each right result and 0 for a wrong one.
@@ -250,4 +247,16 @@ async fn an_application_gives_right_results_or_dead_letters() {
             env.cluster.read("dead", bytes(), bytes()).unwrap().len(),
         );
     }
+}
+
+#[test]
+fn deduplicate_needs_no_readable_value() {
+    let driver = driver(&define(|b| {
+        samples(b, "in").deduplicate(|key, _| key.clone(), minutes(1))
+    }));
+    for seed in 0..SEEDS {
+        driver.pipe_at("in", seed.to_string(), seed, START).unwrap();
+    }
+    let expected = Vec::from_iter((0..SEEDS).map(|seed| (seed.to_string(), 1)));
+    assert_eq!(driver.read::<String, i64>("out").unwrap(), expected);
 }

@@ -211,3 +211,19 @@ async fn an_application_checks_message_pack_too() {
     let error = env.run(topology).await.unwrap_err();
     assert!(format!("{error:?}").contains("cannot read back"), "{error}");
 }
+
+#[test]
+fn a_json_null_in_an_option_is_stored_if_the_output_stays_the_same() {
+    let driver = driver(&|b| {
+        b.default_serde::<Vec<Option<serde_json::Value>>>(json());
+        let lists = text(b, "in").group_by_key().aggregate(Vec::new, |_, field, mut list| {
+            list.push(field.parse::<serde_json::Value>().ok());
+            list
+        });
+        lists.to_stream().to("out");
+    });
+    for field in ["null", "7"] {
+        pipe(&driver, "in", "ann", field);
+    }
+    assert_eq!(values(&driver), ["[null]", "[null,7]"]);
+}

@@ -18,7 +18,8 @@ impl Plan {
     pub(in super::super) fn defined_in_sink(&self, n: usize) -> Defined {
         let is_shared = self.side_topic(n, 0).is_some_and(|topic| topic == SHARED);
         let has_ties = self.exempts_ties() && is_scattered(self, n) && ties::has_ties_in_several_tasks(self, n);
-        match (is_shared && self.accepts(Risk::OutputOrder)) || has_ties || self.source_with_split_keys(n).is_some() {
+        let is_unordered = self.accepts(Risk::OutputOrder) || (self.accepts(Risk::Reordering) && follows_call(self, n));
+        match (is_shared && is_unordered) || has_ties || self.source_with_split_keys(n).is_some() {
             true => self.nodes[n].defined.max(Defined::Records),
             false => self.nodes[n].defined,
         }
@@ -51,7 +52,7 @@ fn of_input(plan: &Plan, n: usize) -> Defined {
         && (plan.accepts(Risk::Feedback) || (plan.accepts(Risk::Reordering) && follows_call(plan, n)));
     let best = if has_race { Defined::Records } else { Defined::Sequence };
     let ties = plan.exempts_ties().then(|| ties::limit(plan, n));
-    // If one record updates both tables of a join, the manual does not say how the responses of several tasks interleave.
+    // If one record updates both tables of a join, its responses are a tie that several tasks write.
     let has_tied_responses = || plan.partitions > 1 && ties::shares_source(plan, n);
     let skips_updates = matches!(node.op, Op::ForeignKey { .. })
         && (plan.accepts(Risk::IntermediateResults) || !is_observed(plan, n) || has_tied_responses());
@@ -96,6 +97,7 @@ fn keeps_last_update(op: Op) -> bool {
     match op {
         Op::Async { calls, .. } => calls != Calls::Stateful,
         Op::GlobalJoin { versioned, inner } => !versioned && !inner,
+        Op::Regroup { .. } => false,
         Op::ToStream | Op::Tap(Tap::To) | Op::Repartition { .. } | Op::Punctuate { .. } => true,
         _ => converges(op),
     }

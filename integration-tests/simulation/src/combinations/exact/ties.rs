@@ -4,7 +4,7 @@
 //! A *tie* is a set of records with one cause: what one record becomes, or work that is due together.
 
 use super::super::draw::is_scattered;
-use super::super::plan::{Defined, Emit, Identity, JoinType, Op, Plan, Rekeying, Window, Windows};
+use super::super::plan::{Defined, Emit, Identity, JoinType, Op, Plan, Rekeying, Windows};
 
 /// Returns the most that is defined about the input of node `n`, as the node receives it.
 pub(super) fn limit(plan: &Plan, n: usize) -> Defined {
@@ -84,12 +84,6 @@ fn grace_by_task(op: Op) -> Option<i64> {
 fn backdating(plan: &Plan, n: usize) -> i64 {
     let own = match plan.nodes[n].op {
         Op::Timers(timers) if timers.sets_past => timers.delay,
-        // The tombstone of an extended session has the timestamp of that session.
-        Op::Window(Window {
-            windows: Windows::Session(gap),
-            emit: Emit::Updates,
-            ..
-        }) => gap,
         _ => 0,
     };
     let inputs = plan.nodes[n].inputs.iter();

@@ -4,15 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use super::super::draw::{has_cycle, has_cycle_between, subtopologies};
-use super::super::plan::{Op, Plan};
+use super::super::draw::{has_cycle_between, subtopologies};
+use super::super::plan::{Identity, Op, Plan, SHARED};
 
 /// Returns the lane of each node. Lanes are numbered in the order of their first inputs.
 pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
     let count = plan.nodes.len();
-    if !has_cycle(plan) {
-        return vec![0; count];
-    }
     // The inputs whose records reach each node within its task, and the `(writer, reader)` of each topic.
     let (mut origins, mut topics) = (Vec::<BTreeSet<usize>>::new(), Vec::new());
     for (n, node) in plan.nodes.iter().enumerate() {
@@ -42,6 +39,33 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
         .iter()
         .map(|inputs| inputs.first().map_or(0, |n| lanes[*n]))
         .collect()
+}
+
+/// Returns the position of the repartition topic through which each node would write the shared topic. Sinks share
+/// one, as long as they follow each other depth first and wait for the same calls and round trips.
+pub(super) fn shared_topics(plan: &Plan) -> Vec<usize> {
+    let mut paths = Vec::<(Vec<usize>, BTreeSet<usize>)>::new();
+    for (n, node) in plan.nodes.iter().enumerate() {
+        let inputs = node.inputs.iter().filter(|_| !node.op.repartitions());
+        let inputs = inputs
+            .take(if node.op.only_reads_table() { 1 } else { 2 })
+            .map(|n| &paths[*n]);
+        let first = inputs.clone().map(|(path, _)| path).min();
+        let earlier = inputs.flat_map(|(_, waits)| waits).copied();
+        let waits = match node.op {
+            Op::Deduplicate { id, .. } if id != Identity::PerKey => [n].into(),
+            Op::Async { .. } => earlier.chain([n]).collect(),
+            _ => earlier.collect(),
+        };
+        paths.push((first.into_iter().flatten().copied().chain([n]).collect(), waits));
+    }
+    let mut sinks = Vec::from_iter((0..paths.len()).filter(|n| plan.side_topic(*n, 0).is_some_and(|t| t == SHARED)));
+    sinks.sort_by_key(|n| &paths[*n].0);
+    let mut topics = vec![0; paths.len()];
+    for (topic, sharing) in sinks.chunk_by(|a, b| paths[*a].1 == paths[*b].1).enumerate() {
+        sharing.iter().for_each(|n| topics[*n] = topic);
+    }
+    topics
 }
 
 fn has_store(op: Op) -> bool {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::draw::is_scattered;
 use super::effects::Effect;
-use super::plan::{Input, Key, Op, Plan, TableCopy};
+use super::plan::{Emit, Input, Key, Op, Plan, SHARED, TableCopy, Window, Windows};
 
 /// Earlier than any record.
 const NEVER: i64 = i64::MIN / 2;
@@ -118,8 +118,9 @@ struct Model<'a> {
     lanes: Vec<usize>,
     /// The lane of the current record or due work.
     lane: usize,
-    /// The unread records of the repartition topics before the sinks of taps, as `(writer, node, record)`.
-    before_sinks: Vec<((usize, i32), usize, Record)>,
+    /// The unread records of the repartition topics before the sinks of taps, as `((topic, lane, partition), node, record)`.
+    before_sinks: Vec<((usize, usize, i32), usize, Record)>,
+    shared_topics: Vec<usize>,
     steps: usize,
     results: Results,
 }
@@ -150,6 +151,7 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         lanes: lanes::of_nodes(plan),
         lane: 0,
         before_sinks: Vec::new(),
+        shared_topics: lanes::shared_topics(plan),
         steps: 0,
         results: Results::default(),
     };
@@ -271,7 +273,24 @@ impl Model<'_> {
     fn observe(&mut self, n: usize, timestamp: i64) -> i64 {
         let highest = self.states[n].highest.entry(self.partition).or_insert(NEVER);
         *highest = timestamp.max(*highest);
-        *highest - self.plan.nodes[n].hold
+        let (highest, node) = (*highest, &self.plan.nodes[n]);
+        let allows_backdating = self.plan.exact.is_some() && !matches!(node.op, Op::Deduplicate { .. });
+        highest - node.hold - if allows_backdating { self.backdating(n) } else { 0 }
+    }
+
+    /// Returns the gaps of the sessions upstream, because the tombstone of an extended session has its old timestamp.
+    fn backdating(&self, n: usize) -> i64 {
+        let node = &self.plan.nodes[n];
+        let of_input = |input: &usize| match self.plan.nodes[*input].op {
+            Op::Window(Window {
+                windows: Windows::Session(gap),
+                emit: Emit::Updates,
+                ..
+            }) => gap + self.backdating(*input),
+            _ => self.backdating(*input),
+        };
+        let inputs = node.inputs.iter().take(if node.op.only_reads_table() { 1 } else { 2 });
+        inputs.map(of_input).max().unwrap_or(0)
     }
 
     fn due(&self, time: i64, work: WorkKind, key: Key, name: i64) -> DueWork {
@@ -313,7 +332,11 @@ impl Model<'_> {
     fn tap(&mut self, n: usize, record: Record) {
         match self.plan.side_topic(n, record.value()) {
             None => _ = self.results.effects.insert((n, record.key.id, record.value())),
-            Some(_) if is_scattered(self.plan, n) => self.before_sinks.push(((self.lane, self.partition), n, record)),
+            // Sinks that need no shared repartition have one writer for each key, so it makes no difference to them.
+            Some(topic) if topic == SHARED || is_scattered(self.plan, n) => {
+                self.before_sinks
+                    .push(((self.shared_topics[n], self.lane, self.partition), n, record));
+            }
             Some(_) => self.write_side(n, record),
         }
         self.forward(n, record);

@@ -1,11 +1,7 @@
-//! The records in the two topics of an exact `deduplicate`. Timestamps and headers are those of the Kafka record.
+//! A record in a topic that an exact topology has added. Its timestamp and headers are those of the Kafka record.
 //!
-//! In the topic by ID, the key is the ID. The value is `partition(4) number(8) record`: the task that has sent the record,
-//! and its number in that task's [`Sequence`](crate::operators::sequence::Sequence). An empty value is an ID that an earlier
-//! deployment has stored. The value that returns is `number(8) record`, without the record if it is a duplicate.
-//!
-//! A record is `stream time(8) offset(8) partition(4) topic key value source(1) [source key, source value]`, where a part
-//! without a size is a field. It keeps its origin, so dead letters and processors see the same as without the topics.
+//! It is `stream time(8) offset(8) partition(4) topic key value source(1) [source key, source value]`, where a part without
+//! a size is a field. It keeps its origin, so dead letters and processors see the same as without the topic.
 use std::rc::Rc;
 
 use millstream_state::{Headers, RecordContext, SourceRecord};
@@ -16,10 +12,13 @@ use crate::serde::framing::{Malformed, Reader, put_field};
 const NO_SOURCE: u8 = 0;
 const SAME_SOURCE: u8 = 1;
 const OTHER_SOURCE: u8 = 2;
+/// The key and value are those of the source record, from which the record is computed again.
+const ONLY_SOURCE: u8 = 3;
 
 pub(super) struct Message<'a> {
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
+    pub(super) is_source: bool,
     pub(super) stream_time: i64,
     /// Its timestamp and headers are not serialized.
     pub(super) origin: RecordContext,
@@ -35,6 +34,7 @@ impl<'a> Message<'a> {
         }
         let source = self.origin.source.as_deref();
         match source.map(|source| [source.key.as_deref(), source.value.as_deref()]) {
+            _ if self.is_source => out.push(ONLY_SOURCE),
             None => out.push(NO_SOURCE),
             Some(source) if source == [self.key, self.value] => out.push(SAME_SOURCE),
             Some(source) => {
@@ -48,10 +48,11 @@ impl<'a> Message<'a> {
         let (stream_time, offset, partition) = (reader.long()?, reader.long()?, i32::from_be_bytes(reader.array()?));
         let topic = std::str::from_utf8(reader.bytes()?).map_err(|_| Malformed)?.into();
         let (key, value) = (reader.field()?, reader.field()?);
-        let source = match reader.array()? {
-            [NO_SOURCE] => None,
-            [SAME_SOURCE] => Some([key, value]),
-            [OTHER_SOURCE] => Some([reader.field()?, reader.field()?]),
+        let [form] = reader.array()?;
+        let source = match form {
+            NO_SOURCE => None,
+            SAME_SOURCE | ONLY_SOURCE => Some([key, value]),
+            OTHER_SOURCE => Some([reader.field()?, reader.field()?]),
             _ => return Err(Malformed),
         };
         let source = source.map(|fields| fields.map(|field| field.map(Vec::from)));
@@ -66,6 +67,7 @@ impl<'a> Message<'a> {
         Ok(Self {
             key,
             value,
+            is_source: form == ONLY_SOURCE,
             stream_time,
             origin,
         })
