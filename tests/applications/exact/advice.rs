@@ -113,7 +113,8 @@ fn a_null_key_becomes_a_constant() {
 fn stores_get_a_changelog_and_a_ttl_by_event_time() {
     type Options = Materialized<String, i64>;
     type Mistake = fn(Options) -> Options;
-    let fixes: [(&str, Mistake); 3] = [
+    let fixes: [(&str, Mistake); 4] = [
+        ("use a key-value store with `.ttl(..)`", |options| options.lru(9)),
         ("remove `.logging(false)`", |options| options.logging(false)),
         ("use `.ttl(..)`", |options| options.ttl_by_clock(hours(1))),
         ("remove caching(true)", |options| options.caching(true)),
@@ -177,6 +178,60 @@ fn a_table_that_meets_its_own_updates_is_copied() {
                 .join(&copy, |a, b| a + b)
         },
     );
+}
+
+#[test]
+fn the_results_of_a_foreign_key_join_meet_a_copy_of_its_table() {
+    check(
+        ".to_stream().repartition().to_table_opt()",
+        &[12, 13, 14, 15, 16],
+        |b, is_fixed| {
+            let (rows, table) = (b.table::<String, i64>("rows"), b.table::<String, i64>("in"));
+            let copy = match is_fixed {
+                true => table.to_stream().repartition().to_table_opt(),
+                false => table.clone(),
+            };
+            let joined = table.join_on(&rows, |_| "a".to_owned(), |n, row| n + row);
+            values(&joined.join(&copy, |a, b| a + b))
+        },
+    );
+}
+
+#[test]
+fn a_table_gets_its_own_changelog() {
+    let build = |reuse_table_source_topics| {
+        let mut config = TopologyConfig::default();
+        config.optimizations.reuse_table_source_topics = reuse_table_source_topics;
+        let builder = StreamsBuilder::exact_with_config(config);
+        values(&builder.table_with::<String, i64>("in", "rows")).to("out");
+        builder.build()
+    };
+    assert!(
+        build(true)
+            .unwrap_err()
+            .to_string()
+            .contains("`reuse_table_source_topics: false`")
+    );
+    assert_eq!(run(&build(false).unwrap()), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn start_up_advises_a_repartition_for_topics_with_different_partition_counts() {
+    use crate::support::site::{HOUR, TestEnv, ago};
+    let env = TestEnv::new(&["in", "out"], 1);
+    env.cluster.create_topics(&["wide"], 2).unwrap();
+    env.write("in", [("a", 1, ago(2 * HOUR))]);
+    env.write("wide", [("a", 2, ago(HOUR))]);
+    let [rejected, fixed] = [false, true].map(|is_fixed| {
+        let builder = StreamsBuilder::exact();
+        let merged = input(&builder).merge(&builder.stream("wide"));
+        (if is_fixed { merged.repartition() } else { merged }).to("out");
+        builder.build().unwrap()
+    });
+    let error = env.run(rejected).await.unwrap_err().to_string();
+    assert!(error.contains("call repartition() on the merged stream"), "{error}");
+    env.run(fixed).await.unwrap();
+    assert_eq!(env.values("out", "a"), [1, 2]);
 }
 
 #[test]
