@@ -96,7 +96,9 @@ impl Algebra {
     /// Returns the ID for `deduplicate`.
     pub(super) fn identity(self, id: Identity, key: i64, value: i64) -> i64 {
         match id {
-            Identity::HasKey => key << 52 | if self == Self::Union { value } else { value % 3 },
+            Identity::HasKey | Identity::Named { .. } => {
+                key << 52 | if self == Self::Union { value } else { value % 3 }
+            }
             Identity::AcrossKeys => value % 7,
             Identity::PerKey => self.identity(Identity::HasKey, 0, value),
         }

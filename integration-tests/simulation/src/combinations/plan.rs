@@ -205,6 +205,8 @@ pub(super) enum Identity {
     AcrossKeys,
     /// IDs occur under several keys, and `deduplicate_per_key` tells them apart.
     PerKey,
+    /// Like `HasKey`, with a name under which a deployment can change it to `deduplicate_per_key`.
+    Named { is_per_key: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

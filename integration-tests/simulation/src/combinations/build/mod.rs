@@ -227,7 +227,10 @@ impl NodeBuilder<'_> {
         let (stream, algebra) = (self.stream(0)?, self.algebra);
         let by = move |key: &i64, value: &i64| algebra.identity(id, *key, *value);
         Some(match id {
-            Identity::PerKey => stream.deduplicate_per_key(by, ms(within), self.name().as_str()),
+            Identity::Named { is_per_key: false } => stream.deduplicate_with(by, ms(within), self.name().as_str()),
+            Identity::PerKey | Identity::Named { .. } => {
+                stream.deduplicate_per_key(by, ms(within), self.name().as_str())
+            }
             Identity::HasKey | Identity::AcrossKeys => stream.deduplicate(by, ms(within)),
         })
     }

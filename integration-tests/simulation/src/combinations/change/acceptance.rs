@@ -36,7 +36,11 @@ impl Deployment<'_> {
             | Edit::Discard(_)
             | Edit::Setting(
                 _,
-                Op::SourceTable { .. } | Op::Aggregate { .. } | Op::TopValues { .. } | Op::Async { .. },
+                Op::SourceTable { .. }
+                | Op::Aggregate { .. }
+                | Op::TopValues { .. }
+                | Op::Async { .. }
+                | Op::Deduplicate { .. },
             ) => true,
             // The remaining settings are grace periods, and the edit has the longer one.
             Edit::Setting(n, _) => (is_added && !self.is_ordered()) || self.ops().skip(n + 1).all(ignores_holds),

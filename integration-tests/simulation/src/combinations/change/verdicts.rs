@@ -22,6 +22,7 @@ impl Verdicts {
             ["deployment accepted", "deployment rejected"].map(|event| *run.happened().get(event).unwrap_or(&0));
         let is_ordered = plan.ordered || change.edits.iter().any(|(edit, _)| matches!(edit, Edit::Ordering));
         let kinds = change.edits.iter().map(|(edit, _)| match edit {
+            Edit::Setting(_, Op::Deduplicate { .. }) => "deduplicate to deduplicate_per_key",
             Edit::Setting(..) => "grace period, TTL or async capacity",
             Edit::Meaning(_, Op::TopValues { .. }) => "ageing of top_values",
             Edit::Meaning(_, Op::TopN { .. }) => "n of top_n",
