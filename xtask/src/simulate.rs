@@ -10,6 +10,10 @@ pub(crate) use millstream_test_options::simulate::Options;
 /// Mutation tests search a range of seeds for each bug, so they take no option for a single seed or a batch.
 const UNUSED_BY_MUTANTS: &str = "--event-time --plan --threads --keep-going --trace --history";
 
+pub(crate) const PROFILE: &str = "simulation";
+/// From this many seeds on, the profile `long-simulation` saves more time than its build takes.
+const LONG_BATCH_SEEDS: u64 = 10_000;
+
 /// Options of `mutants`.
 #[derive(Args)]
 pub(crate) struct MutantOptions {
@@ -23,7 +27,7 @@ pub(crate) struct MutantOptions {
 
 /// Injects each known bug in turn, and checks that a simulation detects it.
 pub(crate) fn mutants(options: &MutantOptions) -> Result {
-    let mut simulate = build()?;
+    let mut simulate = build(PROFILE)?;
     simulate.arg("--mutants");
     simulate.args(["--seeds", &options.seeds.to_string()]);
     simulate.args(["--from", &options.from.to_string()]);
@@ -34,18 +38,20 @@ pub(crate) fn run(options: &Options) -> Result {
     if options.mutants {
         run::warn_of_unused_options("--mutants", UNUSED_BY_MUTANTS);
     }
-    run::run(build()?.args(run::task_arguments()))
+    let is_long = options.seeds >= LONG_BATCH_SEEDS;
+    let profile = if is_long { "long-simulation" } else { PROFILE };
+    run::run(build(profile)?.args(run::task_arguments()))
 }
 
-fn build() -> Result<Command> {
-    run::run(&mut cargo("build"))?;
-    Ok(Command::new(paths::target().join("simulation/simulate")))
+fn build(profile: &str) -> Result<Command> {
+    run::run(&mut cargo("build", profile))?;
+    Ok(Command::new(paths::target().join(profile).join("simulate")))
 }
 
 /// Selects `simulate` without the features of other packages, which would add RocksDB, librdkafka and Parquet.
-pub(crate) fn cargo(subcommand: &str) -> Command {
+pub(crate) fn cargo(subcommand: &str, profile: &str) -> Command {
     let mut cargo = run::cargo();
-    cargo.args([subcommand, "--locked", "--profile=simulation"]);
+    cargo.args([subcommand, "--locked", "--profile", profile]);
     cargo.args(["--package=millstream-simulation", "--features=mutants"]);
     cargo
 }

@@ -312,7 +312,7 @@ fn doc_tests(mut cargo_test: Command) -> Command {
 
 fn simulations() -> Result {
     // `cargo xtask simulate` builds the same program with fewer features.
-    run::run(&mut simulate::cargo("check"))?;
+    run::run(&mut simulate::cargo("check", simulate::PROFILE))?;
     run::run(&mut optimised_build())?;
     let results = SIMULATIONS.map(|arguments| run::run(built_program("simulate").args(arguments.split(' '))));
     results.into_iter().collect()
