@@ -589,6 +589,7 @@ impl<'a> Simulation<'a> {
             ("abort", total(|c| c.aborts)),
             ("record restored", total(|c| c.records_restored)),
             ("record dropped", total(|c| c.records_dropped)),
+            ("record out of order", total(|c| c.records_out_of_order)),
             ("copy of a task's state taken over", total(|c| c.standby_takeovers)),
         ];
         let misfits = total(|c| c.standby_misfits);

@@ -65,6 +65,8 @@ pub(super) struct Plan {
     pub(super) cut_off_commits: bool,
     /// Input is fed in timestamp order, and results are compared with the test driver's.
     pub(super) sorted: bool,
+    /// Whether the input continues while a deployment or a promotion waits.
+    pub(super) has_steady_input: bool,
     /// How long the run continues after all input is processed.
     pub(super) settling: Duration,
     /// The time that user functions take for each record during the fault period.
@@ -158,6 +160,7 @@ impl Simulator {
                 denials: false,
                 cut_off_commits: false,
                 sorted: false,
+                has_steady_input: false,
                 settling: Duration::ZERO,
                 record_cost: Duration::ZERO,
                 adapters: None,
@@ -352,6 +355,15 @@ impl Simulator {
         if let Some(input) = self.plan.input.last_mut() {
             input.partition = Some(partition);
         }
+        self
+    }
+
+    /// Keeps the input to its schedule while a deployment or a promotion waits. For Millstream's own tests; not a stable
+    /// interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_steady_input(mut self) -> Self {
+        self.plan.has_steady_input = true;
         self
     }
 

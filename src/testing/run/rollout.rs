@@ -47,6 +47,9 @@ impl Simulation<'_> {
 
     /// Runs `work` while the input is paused, so that each version receives its input however long it takes to start.
     pub(super) fn without_input<T>(&mut self, work: impl FnOnce(&mut Self) -> StepResult<T>) -> StepResult<T> {
+        if self.plan.has_steady_input {
+            return work(self);
+        }
         let (began, delay_us) = (self.now(), std::mem::replace(&mut self.feed.delay_us, u64::MAX));
         let outcome = work(self);
         self.feed.delay_us = delay_us + self.now() - began;

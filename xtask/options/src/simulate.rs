@@ -35,7 +35,7 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
     pub combinations: bool,
     /// With --combinations: run only this mode.
-    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves", "exact", "versions", "partitions"])]
+    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay", "changes", "moves", "exact", "versions", "partitions", "sorted"])]
     pub mode: Option<String>,
     /// With --combinations: run only the seeds whose topology has this operator, such as join_many, or two
     /// consecutive ones, such as "foreign-key join,split".

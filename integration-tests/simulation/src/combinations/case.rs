@@ -14,6 +14,7 @@ use super::exact::producers;
 use super::ingress;
 use super::model::{self, Results};
 use super::plan::{APPLICATION, Contract, Op, Plan, source_topic};
+use super::sorted::{self, Sorting};
 
 /// The wall clock at the start of a simulation. All windows are aligned with it.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
@@ -48,7 +49,9 @@ impl Case<'_> {
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
         let mut draw = SeedRng::new(self.seed ^ (self.arrival as u64 + 1) << 32);
         let is_ever_exact = self.versions().iter().any(|version| version.exact.is_some());
-        let origin = if self.plan.warm_start.is_some() || is_ever_exact {
+        let origin = if self.plan.sorting.iter().any(Sorting::has_fast_clock) {
+            NOW_MS
+        } else if self.plan.warm_start.is_some() || is_ever_exact {
             // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
             // So must the valid input of an exact topology, which would otherwise go to the handler.
             PAST_ORIGIN_MS
@@ -72,7 +75,7 @@ impl Case<'_> {
                     failure.violation().to_owned(),
                 )
             })?;
-            match self.compare(&run, origin) {
+            match sorted::check(self.plan, (&run, origin), || self.compare(&run, origin)) {
                 Ok(compared) => Ok((run, compared)),
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
@@ -101,7 +104,13 @@ impl Case<'_> {
 
     fn versions(&self) -> Vec<Plan> {
         let versions = self.plan.change.as_ref().and_then(|change| change.versions(self.plan));
-        versions.unwrap_or_else(|| vec![self.plan.clone()])
+        versions.unwrap_or_else(|| {
+            self.plan
+                .before_new_bounds()
+                .into_iter()
+                .chain([self.plan.clone()])
+                .collect()
+        })
     }
 
     fn compare(&self, run: &Run, origin: i64) -> Result<u64, String> {
@@ -134,6 +143,9 @@ impl Case<'_> {
     }
 
     fn faults(&self) -> Faults {
+        if let Some(sorting) = &self.plan.sorting {
+            return sorting.faults();
+        }
         match self.plan.contract {
             // When the clock jumps forward, `close_when_idle` closes windows, and the following records would be late.
             Contract::Ordered | Contract::Unordered | Contract::Backfill => Faults {
@@ -197,6 +209,10 @@ impl Case<'_> {
                 .faults(crashes());
         }
         let simulator = with_topics(simulator, plan, &versions, origin);
+        if plan.sorting.is_some() {
+            let simulator = sorted::deploy(simulator, plan, config(plan), origin)?;
+            return Ok(sorted::feed(simulator, plan, self.arrival, origin));
+        }
         Ok(self.feed(
             ingress::prepare(simulator, plan, origin),
             draw,
@@ -269,6 +285,9 @@ pub(super) fn with_topics(mut simulator: Simulator, plan: &Plan, versions: &[Pla
     }
     for source in plan.sources() {
         simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
+        if let Some(topic) = plan.audit_topic(source) {
+            simulator = simulator.topic(topic, 1);
+        }
     }
     producers::fill_global_tables(simulator, plan, origin)
 }

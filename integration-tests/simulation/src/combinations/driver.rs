@@ -7,7 +7,7 @@ use millstream::prelude::*;
 use super::super::scenarios::SeedRng;
 use super::case::BACKLOG_ORIGIN_MS as ORIGIN;
 use super::compare::{Written, decode_number};
-use super::plan::{GLOBAL_LEAD_MS, GLOBAL_VERSIONS, Op, Plan, source_topic};
+use super::plan::{GLOBAL_LEAD_MS, GLOBAL_VERSIONS, Input, Op, Plan, source_topic};
 use super::replay::{Rows, replay, same_rows};
 use super::{build, draw, model};
 
@@ -45,13 +45,24 @@ fn compare(plan: &Plan) -> Result<u64, BoxError> {
 
 /// Returns the records of each of the plan's output topics.
 pub(super) fn run(plan: &Plan, origin: i64) -> Result<Vec<Written>, BoxError> {
+    let input = Vec::from_iter(model::stamped_input(plan).into_iter().map(|(.., record)| record));
+    run_until(plan, &input, origin, |_| Ok::<_, BoxError>(()))
+}
+
+/// Like [`run`], but pipes `input` in its own order, and then calls `end`.
+pub(super) fn run_until<E: Into<BoxError>>(
+    plan: &Plan,
+    input: &[Input],
+    origin: i64,
+    end: impl FnOnce(&TopologyTestDriver) -> Result<(), E>,
+) -> Result<Vec<Written>, BoxError> {
     let driver = TopologyTestDriver::new(&build::topology(plan, origin)?)?;
     for n in (0..plan.nodes.len()).filter(|n| matches!(plan.nodes[*n].op, Op::GlobalJoin { .. })) {
         for (row, time) in (1_i64..).zip(GLOBAL_VERSIONS) {
             driver.pipe_at(&source_topic(n), 0_i64, Some(row), origin + time - GLOBAL_LEAD_MS)?;
         }
     }
-    for (.., record) in model::stamped_input(plan) {
+    for record in input {
         let node = &plan.nodes[record.source];
         let value = match node.op {
             Op::SourceTable { .. } => node.algebra.row(record.key, record.value),
@@ -59,6 +70,7 @@ pub(super) fn run(plan: &Plan, origin: i64) -> Result<Vec<Written>, BoxError> {
         };
         driver.pipe_at(&source_topic(record.source), record.key, value, origin + record.time)?;
     }
+    end(&driver).map_err(Into::into)?;
     let written = |(_, topic, _): (_, String, _)| {
         Vec::from_iter(driver.produced_to(&topic).into_iter().map(|record| {
             let [key, value] = [record.key.as_deref(), record.value.as_deref()].map(decode_number);

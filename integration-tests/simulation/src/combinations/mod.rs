@@ -20,6 +20,7 @@ mod model;
 mod partitions;
 mod plan;
 mod replay;
+mod sorted;
 mod versions;
 mod warm_start;
 
@@ -42,7 +43,7 @@ pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 8;
 /// The other modes fill the range up to the operator suites, so each of these takes the upper half of what remains of
 /// the last mode's seeds.
-const LATER_MODES: [Mode; 3] = [Mode::Exact, Mode::Versions, Mode::Partitions];
+const LATER_MODES: [Mode; 4] = [Mode::Exact, Mode::Versions, Mode::Partitions, Mode::Sorted];
 /// The other modes in the order of their seed ranges. Tests name seeds, so this order must not change.
 const MODES_BY_SEED: [Mode; 8] = [
     Mode::Ordered,
@@ -104,11 +105,13 @@ pub enum Mode {
     Versions,
     /// `exact()` with sorted input: each key gets the results of the test driver, with 1, 3 and 8 partitions.
     Partitions,
+    /// `exact()` with `sort_within`, shuffled input and partitions that lag: the results are the model's on the sorted input.
+    Sorted,
 }
 
 impl Mode {
     /// All modes.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
@@ -120,6 +123,7 @@ impl Mode {
         Self::Exact,
         Self::Versions,
         Self::Partitions,
+        Self::Sorted,
     ];
 
     /// Returns the mode that a seed belongs to.
@@ -145,7 +149,7 @@ impl Mode {
     fn recorded_operators(self, seed: u64) -> Option<usize> {
         let is_recorded = seed - self.first_seed() < RECORDED_PER_MODE || RECORDED_SEEDS.contains(&seed);
         match self {
-            Self::Partitions => None,
+            Self::Partitions | Self::Sorted => None,
             Self::Versions => is_recorded.then_some(41),
             _ => is_recorded.then_some(36),
         }
@@ -166,7 +170,7 @@ impl Mode {
                 "HeldInputNotStored",
             ],
             Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Moves | Self::Exact => &[],
-            Self::Versions | Self::Partitions => &[],
+            Self::Versions | Self::Partitions | Self::Sorted => &[],
             Self::Changes => &["OrderedRouteLost"],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
@@ -194,6 +198,7 @@ impl Mode {
             Self::Exact => "exact combinations",
             Self::Versions => "promoted combinations",
             Self::Partitions => "partitioned combinations",
+            Self::Sorted => "sorted combinations",
         }
     }
 }
@@ -234,7 +239,8 @@ impl Combination {
             | Mode::Moves
             | Mode::Exact
             | Mode::Versions
-            | Mode::Partitions => Contract::Ordered,
+            | Mode::Partitions
+            | Mode::Sorted => Contract::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Contract::Convergence,
             Mode::AtLeastOnce => Contract::NoLoss,
             Mode::Unordered => Contract::Unordered,
@@ -243,19 +249,20 @@ impl Combination {
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         draw.recorded_operators = mode.recorded_operators(seed);
+        let mut follower = None;
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw, seed - mode.first_seed()),
             Mode::Moves => growth::plan(&mut draw),
             Mode::Versions => {
-                let [(plan, results), follower] = versions::plans(&mut draw);
-                return is_wanted(&plan).then_some(Self {
-                    seed,
-                    plan,
-                    results,
-                    follower: Some(follower),
-                    violation: None,
-                });
+                let [first, second] = versions::plans(&mut draw, |draw| draw::exact_plan(draw).0);
+                follower = Some(second);
+                first
+            }
+            Mode::Sorted => {
+                let first;
+                (first, follower) = sorted::plans(&mut draw);
+                first
             }
             Mode::Partitions => partitions::plan(&mut draw),
             Mode::Exact => draw::exact_plan(&mut draw),
@@ -268,7 +275,16 @@ impl Combination {
         if mode == Mode::Replay {
             plan.output_partitions = plan.partitions;
         }
-        is_wanted(&plan).then(|| Self::new(seed, plan, results))
+        is_wanted(&plan).then(|| match follower {
+            Some(_) => Self {
+                seed,
+                plan,
+                results,
+                follower,
+                violation: None,
+            },
+            None => Self::new(seed, plan, results),
+        })
     }
 
     fn new(seed: u64, mut plan: Plan, mut results: Results) -> Self {
@@ -293,6 +309,7 @@ impl Combination {
         if Mode::of(self.seed) == Some(Mode::Partitions) {
             outcomes.extend(partitions::exemption(&self.plan));
         }
+        outcomes.extend(sorted::properties(&self.plan));
         outcomes
             .into_iter()
             .filter(|_| self.plan.is_only_exact())
@@ -320,13 +337,13 @@ impl Combination {
 
     pub(super) fn run_with(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
         match &self.follower {
-            Some((plan, results)) => versions::run(
+            Some((plan, results)) if self.plan.sorting.is_none() => versions::run(
                 self.seed,
                 [(&self.plan, &self.results), (plan, results)],
                 adjust,
                 keeps_trace,
             ),
-            None => self.run_cases(adjust, keeps_trace),
+            _ => self.run_cases(adjust, keeps_trace),
         }
     }
 
@@ -338,7 +355,12 @@ impl Combination {
             (Some(change), _) => format!("{violation} [{:?}: {change}]", plan.contract),
             (_, Some(_)) => format!(
                 "{violation} [{}]",
-                Vec::from_iter(exact::properties(plan, results)).join("; ")
+                Vec::from_iter(
+                    sorted::properties(plan)
+                        .into_iter()
+                        .chain(exact::properties(plan, results))
+                )
+                .join("; ")
             ),
             _ => violation,
         };
@@ -347,6 +369,10 @@ impl Combination {
         }
         if Mode::of(*seed) == Some(Mode::Partitions) {
             return partitions::run(*seed, plan, adjust, keeps_trace).map_err(describe);
+        }
+        if plan.sorting.is_some() {
+            return sorted::run(*seed, (plan, results), self.follower.as_ref(), (adjust, keeps_trace))
+                .map_err(describe);
         }
         let run = |arrival| {
             Case {

@@ -412,6 +412,8 @@ pub(super) struct Plan {
     pub(super) ingress: super::ingress::Ingress,
     /// Set if the topology is built with `StreamsBuilder::exact`.
     pub(super) exact: Option<super::exact::Exact>,
+    /// Set if sources have `sort_within`. `input` is then sorted by time, and is written in another order.
+    pub(super) sorting: Option<super::sorted::Sorting>,
     pub(super) effects: super::effects::Effects,
     /// The input records, in offset order.
     pub(super) input: Vec<Input>,
@@ -530,22 +532,29 @@ impl fmt::Display for Plan {
             .try_for_each(|start| writeln!(f, "  {start:?}"))?;
         self.change.iter().try_for_each(|change| writeln!(f, "  {change}"))?;
         self.exact.iter().try_for_each(|exact| writeln!(f, "  {exact:?}"))?;
+        self.sorting
+            .iter()
+            .try_for_each(|sorting| writeln!(f, "  {sorting:?}"))?;
         for (n, node) in self.nodes.iter().enumerate() {
             if self.earlier_nodes == Some(n) {
                 writeln!(f, "  added by a deployment:")?;
             }
             writeln!(f, "  node {n}: {:?} of {:?}, hold {}", node.op, node.inputs, node.hold)?;
         }
-        for input @ &Input {
-            source,
-            key,
-            value,
-            time,
-        } in &self.input
-        {
+        let line = |input @ &Input {
+                        source,
+                        key,
+                        value,
+                        time,
+                    }: &Input| {
             let partition = self.source_partition(input);
-            writeln!(f, "  in-{source}-{partition}: key {key}, value {value}, time {time}")?;
+            format!("  in-{source}-{partition}: key {key}, value {value}, time {time}")
+        };
+        match self.sorting {
+            Some(_) => super::sorted::schedule(self)
+                .iter()
+                .try_for_each(|(at_ms, input)| writeln!(f, "{}, live at {at_ms} ms", line(input))),
+            None => self.input.iter().try_for_each(|input| writeln!(f, "{}", line(input))),
         }
-        Ok(())
     }
 }

@@ -44,6 +44,14 @@ pub(super) fn plan(draw: &mut SeedRng) -> (Plan, Results) {
 }
 
 impl WarmStart {
+    pub(super) fn of_all_sources(plan: &Plan, cut_over: i64) -> Self {
+        Self {
+            cut_over,
+            sources: plan.sources().collect(),
+            writes_history: cut_over % 3 == 0 || plan.outputs().iter().any(|(.., defined)| *defined > Defined::Records),
+        }
+    }
+
     fn is_history(&self, input: &Input) -> bool {
         input.time < self.cut_over && self.sources.contains(&input.source)
     }
@@ -73,6 +81,7 @@ impl Plan {
 
     pub(super) fn consumed(&self, source: usize, origin: i64) -> Consumed<i64, i64> {
         let consumed = self.with_exact_options(source, Consumed::from(source_topic(source)));
+        let consumed = self.with_sort_bound(source, consumed);
         match self.warm_start.as_ref().filter(|start| start.sources.contains(&source)) {
             Some(start) => consumed.history_before(origin + start.cut_over),
             None => consumed,

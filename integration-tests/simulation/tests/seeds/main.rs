@@ -307,6 +307,27 @@ fn exact_combinations_equal_the_test_driver_with_any_partition_count() {
 }
 
 #[test]
+fn shuffled_and_lagging_input_gives_the_results_of_the_sorted_input() {
+    let first = Mode::Sorted.first_seed();
+    let tally = run_without_failure(first..first + 22);
+    assert!(tally.compared > 300, "only {} results", tally.compared);
+    assert!(tally.happened["record out of order"] > 0);
+    for outcome in [
+        "a lag above twice max_delay",
+        "a source without a bound",
+        "replay",
+        "warm start",
+        "bound changed",
+        "fast clock",
+        "long pauses",
+        "records later than the bound",
+    ] {
+        let outcome = format!("sorted: {outcome}");
+        assert!(tally.outcomes.contains_key(&outcome), "{outcome}: {:?}", tally.outcomes);
+    }
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }

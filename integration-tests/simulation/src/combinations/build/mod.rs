@@ -12,6 +12,7 @@ use millstream::prelude::*;
 
 use super::functions::{Algebra, DELETED, many_keys};
 use super::plan::{GLOBAL_LEAD_MS, Identity, Join, JoinType, Key, Node, Op, Plan, late_topic, partition, source_topic};
+use super::sorted::Sorting;
 
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
@@ -82,6 +83,9 @@ pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: 
             false => ordered,
         });
     }
+    if let Some(event_time) = plan.sorting.as_ref().and_then(Sorting::event_time) {
+        builder.event_time(event_time);
+    }
     let (rules, mut built) = (plan.ingress.rules(&builder), Vec::new());
     for node in &plan.nodes[..nodes] {
         let node_builder = NodeBuilder {
@@ -98,6 +102,14 @@ pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: 
             .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?;
         if output == Some(built.len()) {
             write_output(plan, &added, origin);
+        }
+        match (plan.audit_topic(built.len()), &added) {
+            (Some(topic), BuiltNode::Stream(stream)) => stream.to(topic.as_str()),
+            (Some(topic), BuiltNode::Table(table)) => table
+                .to_stream()
+                .map_values(|value| value.unwrap_or(DELETED))
+                .to(topic.as_str()),
+            _ => {}
         }
         built.push(added);
     }

@@ -203,6 +203,7 @@ impl<'a> Generator<'a> {
             warm_start: None,
             ingress: Default::default(),
             exact: None,
+            sorting: None,
             effects: Default::default(),
             input: Vec::new(),
         };

@@ -8,12 +8,12 @@ use millstream::testing::{Run, Simulator};
 use millstream::versions::InDoubt;
 
 use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, in_group, pick};
-use super::case::{Adjust, NOW_MS, with_topics};
+use super::case::{Adjust, Arrival, NOW_MS, with_topics};
 use super::compare::{difference, expected, found, sequences};
 use super::exact::{edit_until_accepted, producers};
 use super::model::{self, Results};
 use super::plan::{APPLICATION, Defined, OUTPUT, Op, Plan};
-use super::{build, draw};
+use super::{build, draw, sorted};
 
 const FOLLOWER: &str = "next";
 const ORIGIN: i64 = NOW_MS - 7_200_000;
@@ -22,15 +22,15 @@ const INPUT_MS: u64 = 6_000;
 
 type Both<'a> = [(&'a Plan, &'a Results); 2];
 
-/// Returns two accepted plans that read the same topics.
-pub(super) fn plans(draw: &mut SeedRng) -> [(Plan, Results); 2] {
+/// Returns two accepted plans that read the same topics. `draw_first` draws a candidate for the first.
+pub(super) fn plans(draw: &mut SeedRng, draw_first: impl Fn(&mut SeedRng) -> Plan) -> [(Plan, Results); 2] {
     // The mode `exact` reports a plan that no edit can help.
     let accepted = |mut plan: Plan| edit_until_accepted(&mut plan).ok().map(|results| (plan, results));
     let globals = |plan: &Plan| {
         BTreeSet::from_iter((0..plan.nodes.len()).filter(|n| matches!(plan.nodes[*n].op, Op::GlobalJoin { .. })))
     };
     loop {
-        let Some(first) = accepted(draw::exact_plan(draw).0) else {
+        let Some(first) = accepted(draw_first(draw)) else {
             continue;
         };
         let mut siblings = (0..10).filter_map(|_| accepted(draw::sibling(draw, &first.0)?));
@@ -68,20 +68,42 @@ fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
 }
 
 pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
-    let run = |name: &str, simulator: Simulator, check: &dyn Fn(&Run) -> Result<u64, String>| {
-        let simulator = adjust(simulator);
-        let run = if keeps_trace {
-            simulator.trace(seed)
-        } else {
-            simulator.run(seed)
-        };
-        let run =
-            run.map_err(|failure| format!("{}{name}: {}", failure.trace().unwrap_or_default(), failure.violation()))?;
-        let switches = Vec::from_iter(run.switches().iter().map(|s| (s.clock, s.force, s.in_doubt_from)));
-        let compared = check(&run)
-            .map_err(|text| format!("{}{name}: {text}, after {switches:?}", run.trace().unwrap_or_default()))?;
-        Ok::<_, String>((run, compared))
+    let (topologies, mut draw) = run_topologies(seed, both, adjust, keeps_trace)?;
+    let service = service::Service::draw(&mut draw);
+    let simulator = adjust(service.simulator(seed, &mut draw)?);
+    let check = |run: &Run| service.check(run);
+    Ok([
+        topologies,
+        run_checked(&format!("{service:?}"), &simulator, (seed, keeps_trace), &check)?,
+    ])
+}
+
+fn run_checked(
+    name: &str,
+    simulator: &Simulator,
+    (seed, keeps_trace): (u64, bool),
+    check: &dyn Fn(&Run) -> Result<u64, String>,
+) -> Result<(Run, u64), String> {
+    let run = if keeps_trace {
+        simulator.trace(seed)
+    } else {
+        simulator.run(seed)
     };
+    let run =
+        run.map_err(|failure| format!("{}{name}: {}", failure.trace().unwrap_or_default(), failure.violation()))?;
+    let switches = Vec::from_iter(run.switches().iter().map(|s| (s.clock, s.force, s.in_doubt_from)));
+    let compared =
+        check(&run).map_err(|text| format!("{}{name}: {text}, after {switches:?}", run.trace().unwrap_or_default()))?;
+    Ok((run, compared))
+}
+
+/// Runs the two plans. Also returns the generator, from which the seed's next run draws.
+pub(super) fn run_topologies(
+    seed: u64,
+    both: Both<'_>,
+    adjust: Adjust<'_>,
+    keeps_trace: bool,
+) -> Result<((Run, u64), SeedRng), String> {
     let (mut draw, [(first, _), (second, _)]) = (
         SeedRng::new(seed.wrapping_mul(0xd6e8_feb8_6659_fd93).rotate_left(31)),
         both,
@@ -97,7 +119,11 @@ pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bo
     }
     // Some of the input is a backlog.
     let (input, backlog_ms) = (model::stamped_input(first), pick(&mut draw, &[0, 0, 0, INPUT_MS / 2]));
-    for (time, _, record) in &input {
+    if first.sorting.is_some() {
+        // A pause in the input would make its partitions idle.
+        simulator = sorted::feed(simulator, first, Arrival::Live, ORIGIN).with_steady_input();
+    }
+    for (time, _, record) in input.iter().filter(|_| first.sorting.is_none()) {
         let written_ms = INPUT_MS * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64;
         simulator = producers::feed(
             simulator,
@@ -119,13 +145,11 @@ pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bo
             .map(|topic| compare(both, run, topic, is_table && topic == OUTPUT))
             .sum::<Result<u64, String>>()
     };
-    let service = service::Service::draw(&mut draw);
-    Ok([
-        run("topologies", simulator, &compare)?,
-        run(&format!("{service:?}"), service.simulator(seed, &mut draw)?, &|run| {
-            service.check(run)
-        })?,
-    ])
+    let check = |run: &Run| sorted::check(first, (run, ORIGIN), || compare(run));
+    Ok((
+        run_checked("topologies", &adjust(simulator), (seed, keeps_trace), &check)?,
+        draw,
+    ))
 }
 
 fn topics(plan: &Plan) -> BTreeSet<String> {
