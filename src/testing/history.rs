@@ -30,7 +30,11 @@ pub(super) fn warm_start(
     let cut_over = topology.history_plan().cut_over;
     let history = |topic: &Arc<str>| {
         let is_history = |row: &&Input| row.topic == *topic && row.timestamp.is_some_and(|time| Some(time) < cut_over);
-        let rows = Vec::from_iter(plan.input.iter().filter(is_history).cloned());
+        let mut rows = Vec::from_iter(plan.input.iter().filter(is_history).cloned());
+        // An application sorts the files of such a source while it loads them.
+        if topology.order_plan().sort_bounds.contains_key(topic) {
+            rows.sort_by_key(|row| row.timestamp);
+        }
         let world = world.clone();
         let open: History = Box::new(move |partitions| {
             lock(&world).count_event("history opened");
