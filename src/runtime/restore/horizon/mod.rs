@@ -30,7 +30,7 @@ use crate::{
     cluster::{
         self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition, Waker,
     },
-    dsl::engine::{TopicRef, Topology, repeats},
+    dsl::engine::{TopicRef, Topology, mutants::is_injected, repeats},
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
@@ -140,7 +140,7 @@ impl HorizonTracker {
             }
             self.probe(now);
         }
-        let defers = self.distrusts_producers() && !self.stop.is_finishing();
+        let defers = self.distrusts_producers() && !self.stop.is_finishing() && !is_injected("FastClockTrusted");
         self.shared.release_future_times(defers, now.wall_ms);
         let listens = self.max_delay.is_short() && now.elapsed >= self.listen_at;
         if (listens && self.shared.poll_time_after(self.max_seen_ms)) || is_regular {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     clock::millis,
-    dsl::engine::{TopicRef, Topology},
+    dsl::engine::{TopicRef, Topology, mutants::is_injected},
     task::input::Input,
 };
 
@@ -169,7 +169,8 @@ impl Source {
         }
         .filter(|_| is_behind);
         // The sorter may have taken records since the last check.
-        if self.activity.is_active || (self.activity.has_timely_record && !is_in_seconds) {
+        let is_active = self.activity.is_active || (self.activity.has_timely_record && !is_in_seconds);
+        if is_active && !is_injected("BehindTakenForIdle") {
             self.complete.forget_pending();
             time = time.min(self.watermark().saturating_sub(1));
         }

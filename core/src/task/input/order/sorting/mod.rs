@@ -16,7 +16,7 @@ use runs::{Position, Runs};
 use super::{Checkpoint, ChunkStore, InputOrder, Source, Stamp, buffer_failed, source::Next, stamp::WriterId};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{TaskGraph, following::Admission, repeats},
+    dsl::engine::{TaskGraph, following::Admission, mutants::is_injected, repeats},
     error::Result,
     failpoint::fail_point,
     task::{
@@ -83,7 +83,8 @@ impl Sorter {
 
     #[inline]
     pub(super) fn watermark(&self) -> i64 {
-        self.newest_ms.saturating_sub(self.bound_ms)
+        self.newest_ms
+            .saturating_sub(self.bound_ms - i64::from(is_injected("SortBoundTooShort")))
     }
 
     pub(super) fn held(&self) -> u64 {
@@ -101,7 +102,9 @@ impl Sorter {
     /// Returns the offset to commit, unless that is the input's position.
     pub(super) fn oldest_offset(&self) -> Option<i64> {
         let restored = self.restored.map(|(offset, _)| offset);
-        restored.or(self.held.oldest_offset()).filter(|_| !self.is_detached)
+        restored
+            .or(self.held.oldest_offset())
+            .filter(|_| !self.is_detached && !is_injected("WaitingRecordsCommitted"))
     }
 
     /// Returns the position that the input had before a restart, until it is there again.
