@@ -328,6 +328,12 @@ fn shuffled_and_lagging_input_gives_the_results_of_the_sorted_input() {
 }
 
 #[test]
+fn a_record_exactly_at_its_bound_keeps_a_partition_from_being_idle() {
+    let tally = run_without_failure(4_269_197_492_457..4_269_197_492_458);
+    assert!(tally.happened.contains_key("version promoted"));
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }

@@ -347,6 +347,8 @@ impl Input {
                 && let Some(source) = input.sorted_source()
             {
                 source.unreported_late_records = source.unreported_late_records.max(counted + u64::from(is_behind));
+                // A record that is exactly at the bound is never held.
+                source.activity.has_timely_record |= timestamp >= sorter.watermark().max(0);
                 sorter.last_released = sorter.last_released.max((stamp.time(), offset));
                 sorter.newest_ms = sorter.newest_ms.max(timestamp.min(source.time));
             }
