@@ -143,6 +143,10 @@ pub(super) fn sibling(draw: &mut SeedRng, plan: &Plan) -> Option<Plan> {
     let kept = generator.draw.next_below((plan.nodes.len() - last_source) as u64) as usize;
     let mut at = if changes_count { 0 } else { last_source + kept };
     generator.plan.nodes.truncate(at + 1);
+    // No operator can follow a cycle here, and trying all of them can take minutes. Recorded seeds must keep their draws.
+    if generator.draw.recorded_operators.is_none() && has_cycle(&generator.plan) {
+        return None;
+    }
     generator.plan.exact.as_mut()?.output = None;
     if changes_count && !plan.producers(0).is_repartitioned {
         generator.plan.partitions = plan.partitions % 3 + 1;
