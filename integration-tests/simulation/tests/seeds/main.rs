@@ -328,7 +328,7 @@ fn shuffled_and_lagging_input_gives_the_results_of_the_sorted_input() {
 }
 
 #[test]
-fn a_record_exactly_at_its_bound_keeps_a_partition_from_being_idle() {
+fn a_sorted_partition_stays_active_at_its_bound_and_after_a_restart() {
     let tally = run_without_failure(4_269_197_492_457..4_269_197_492_458);
     assert!(tally.happened.contains_key("version promoted"));
 }

@@ -147,6 +147,11 @@ impl Source {
 
     /// Notes whether the partition is active. Returns whether only newer end offsets can show that it is idle.
     pub(super) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
+        // After a restart, the partition's highest timestamp is unknown until its held records have been read again.
+        if self.sorter.iter().any(|sorter| sorter.restored_position().is_some()) {
+            self.activity.is_active = true;
+            return false;
+        }
         let bound_ms = self.sorter.as_ref().map(|sorter| sorter.bound_ms());
         let bound = Duration::from_millis(bound_ms.filter(|_| !check.has_input_ended).unwrap_or(0).unsigned_abs());
         let times = (self.newest_ms, self.complete.reached);
