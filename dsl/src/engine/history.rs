@@ -95,6 +95,10 @@ impl TaskGraph {
     /// Makes a source skip records from before the cut-over. From `end_offset` on, such records count as late.
     pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end_offset: i64) {
         if let Some(entry) = self.entries.get_mut(source.0 as usize) {
+            entry
+                .disorder
+                .iter_mut()
+                .for_each(|disorder| disorder.start_ms = cut_over);
             entry.port = Rc::new(WrappedSource(AfterHistory {
                 inner: entry.port.clone(),
                 cut_over,

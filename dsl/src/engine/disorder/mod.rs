@@ -48,6 +48,8 @@ struct Behind {
 /// Follows the timestamps of one source topic, or of the topics of one pattern, in one task.
 pub(crate) struct Disorder {
     need: Arc<OrderNeed>,
+    /// Earlier records are not processed: they have no valid time, or the history of a warm start covers them.
+    pub(super) start_ms: i64,
     highest: Cell<i64>,
     /// For a pattern, it replaces `highest`.
     highest_by_topic: Option<RefCell<BTreeMap<Rc<str>, i64>>>,
@@ -60,6 +62,7 @@ impl Disorder {
     pub(crate) fn new(need: Arc<OrderNeed>, is_pattern: bool, cx: &TaskContext) -> Self {
         Self {
             need,
+            start_ms: 0,
             highest: Cell::new(UNKNOWN),
             highest_by_topic: is_pattern.then(RefCell::default),
             jumps: cx.exact_rules.is_exact.then(Jumps::default),
@@ -78,7 +81,7 @@ impl Disorder {
     /// Returns how far the current record is behind its partition, if that exceeds the tolerance.
     #[inline]
     pub(super) fn observe(&self, cx: &TaskContext, topic: &Rc<str>, timestamp: i64) -> Option<i64> {
-        if timestamp < 0 {
+        if timestamp < self.start_ms {
             return None;
         }
         let highest = match &self.highest_by_topic {
