@@ -23,6 +23,7 @@ enum Shape {
     Plain,
     /// Each record becomes three with its key, whose IDs are in different tasks.
     Copies,
+    AfterCall,
     Rekeyed,
     PerKey,
     RekeyedPerKey,
@@ -41,6 +42,10 @@ fn input(builder: &StreamsBuilder, shape: Shape) -> Stream {
     match shape {
         Shape::Plain | Shape::PerKey => input,
         Shape::Copies => input.flat_map_values(copies),
+        Shape::AfterCall => {
+            let call = |call: Call<Option<String>, i64>| std::future::ready(Ok::<_, BoxError>(call.value));
+            input.map_values_async(call, Async::named("echo").order(CallOrder::Input))
+        }
         Shape::Rekeyed | Shape::RekeyedPerKey => input.select_key(|_, value| new_key(*value / 7)),
     }
 }
@@ -127,6 +132,11 @@ async fn a_duplicate_with_any_key_is_dropped() {
 #[tokio::test]
 async fn records_that_one_record_becomes_keep_their_order() {
     assert_equals_model(Shape::Copies).await;
+}
+
+#[tokio::test]
+async fn a_duplicate_is_dropped_after_an_async_call() {
+    assert_equals_model(Shape::AfterCall).await;
 }
 
 #[tokio::test]

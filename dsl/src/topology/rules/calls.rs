@@ -4,7 +4,10 @@ use std::sync::Arc;
 use super::Plan;
 use crate::topology::{
     Hazard, Risk,
-    node::{Node, async_settings, clock_users, descendants, internal_sink, reachable, store_owner, store_users},
+    node::{
+        Node, async_settings, clock_users, descendants, internal_sink, parents_in_task, reachable, store_owner,
+        store_users,
+    },
     operator::CallOrdering,
 };
 
@@ -86,11 +89,13 @@ fn is_bypassed(nodes: &[Node], async_node: usize, target: usize) -> bool {
     clock_users(nodes, target).any(|part| has_other_path(nodes, async_node, part))
 }
 
-/// Whether a source reaches `target` without passing `async_node`.
+/// Whether a source reaches `target` without passing `async_node`. Records that return to the task have passed their sender.
 fn has_other_path(nodes: &[Node], async_node: usize, target: usize) -> bool {
     let parents = |n: usize| match n == async_node {
         true => Vec::new(),
-        false => nodes[n].parents.clone(),
+        false => parents_in_task(nodes, n),
     };
-    reachable(target, parents).iter().any(|n| nodes[*n].parents.is_empty())
+    reachable(target, parents)
+        .iter()
+        .any(|n| parents_in_task(nodes, *n).is_empty())
 }
