@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::draw::is_scattered;
 use super::effects::Effect;
-use super::plan::{Emit, Input, Key, Op, Plan, SHARED, TableCopy, Window, Windows};
+use super::plan::{Emit, Input, Key, Op, Plan, SHARED, TableCopy, Tap, Window, Windows};
 
 /// Earlier than any record.
 const NEVER: i64 = i64::MIN / 2;
@@ -157,7 +157,12 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
     };
     for (n, node) in plan.nodes.iter().enumerate() {
         for (side, input) in node.inputs.iter().enumerate() {
-            model.children[*input].push((n, side));
+            // A terminal operator is a sibling of what follows it, and siblings get a record in the order of their declaration.
+            let mut parent = *input;
+            while matches!(plan.nodes[parent].op, Op::Tap(tap) if tap != Tap::Peek) {
+                parent = plan.nodes[parent].inputs[0];
+            }
+            model.children[parent].push((n, side));
         }
     }
     for (time, partition, input) in stamped_input(plan) {
