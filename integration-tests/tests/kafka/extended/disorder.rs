@@ -9,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream_integration_tests::kafka::{KafkaServer, NewRecord};
+use millstream_integration_tests::kafka::KafkaServer;
+use rdkafka::producer::{BaseRecord, Producer};
 
 use crate::support::{Process, TIMEOUT, unique};
 
@@ -99,27 +100,28 @@ fn check(events: &[Event], partitions: i32, is_live: bool) {
     let outputs = OUTPUTS.map(|output| format!("{name}-{output}"));
     observer.create_topic(&input, partitions).unwrap();
     observer.create_topics(&outputs, partitions).unwrap();
-    let send = |events: &[Event]| {
-        let record = |(_, phone, time): &Event| NewRecord::new(phone.clone(), time.to_string()).at_ms(*time);
-        observer
-            .produce(&input, &Vec::from_iter(events.iter().map(record)))
-            .unwrap();
+    let producer = observer.producer(None).unwrap();
+    let send = |(_, phone, time): &Event| {
+        let value = time.to_string();
+        let record = BaseRecord::to(&input).key(phone).payload(&value).timestamp(*time);
+        producer.send(record).map_err(|(error, _)| error).unwrap();
+        producer.poll(Duration::ZERO);
     };
-    if !is_live {
-        send(events);
-    }
+    events.iter().filter(|_| !is_live).for_each(send);
+    producer.flush(TIMEOUT).unwrap();
     let mut instances = [0, 1].map(|index| Some(spawn(&server, &name, dir.path(), index)));
     let (start, mut kills) = (Instant::now(), 0);
     let (first, last) = (events[0].0, events[events.len() - 1].0);
-    for batch in events.chunk_by(|a, b| a.0 / 250 == b.0 / 250).filter(|_| is_live) {
-        thread::sleep(Duration::from_millis(batch[0].0.abs_diff(first)).saturating_sub(start.elapsed()));
-        send(batch);
-        if (batch[0].0 - first) * 5 / (last - first + 1) > kills as i64 {
+    for event @ (arrival, ..) in events.iter().filter(|_| is_live) {
+        thread::sleep(Duration::from_millis(arrival.abs_diff(first)).saturating_sub(start.elapsed()));
+        send(event);
+        if (arrival - first) * 5 / (last - first + 1) > kills as i64 {
             instances[kills % 2] = None;
             instances[kills % 2] = Some(spawn(&server, &name, dir.path(), kills % 2));
             kills += 1;
         }
     }
+    producer.flush(TIMEOUT).unwrap();
     for (topic, mut expected) in outputs.iter().zip(expected(events)) {
         observer
             .read_until(topic, TIMEOUT, |all| all.len() >= expected.len())
