@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use super::{
-    TopicKind, TopicRef, TopologyWriter,
+    Nodes, TopicKind, TopicRef, TopologyWriter,
     node::{Node, NodeKind, parents, parents_in_task},
     operator::Values,
 };
@@ -25,7 +25,7 @@ struct Path {
 }
 
 /// Returns the nodes that have sent the records which a node resumes.
-pub(super) fn senders(nodes: &[Node], resume: usize) -> Vec<usize> {
+pub(super) fn senders(nodes: &Nodes, resume: usize) -> Vec<usize> {
     let of_source = |source: &usize| match nodes[*source].topic_kind() {
         Some(TopicKind::Returns) => parents_in_task(nodes, *source),
         _ => parents(nodes, *source),
@@ -69,7 +69,7 @@ impl TopologyWriter {
         };
         Some(Path {
             name: source.name.clone(),
-            topics: source.source_topics(),
+            topics: source.source_topics().to_vec(),
             source: self.declared_sources.get(&source.name)?.clone(),
             maps: maps.iter().map(map).collect::<Option<_>>()?,
         })

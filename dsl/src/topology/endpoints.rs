@@ -19,7 +19,8 @@ impl Topology {
     /// Returns the source topics in declaration order.
     pub fn source_topics(&self) -> Vec<SourceTopic> {
         let nodes = self.inner.nodes.iter().enumerate();
-        let topics = nodes.flat_map(|(index, node)| node.source_topics().into_iter().map(move |topic| (index, topic)));
+        let topics =
+            nodes.flat_map(|(index, node)| node.source_topics().iter().map(move |topic| (index, topic.clone())));
         let source = |(index, topic): (usize, TopicRef)| SourceTopic {
             subtopology: self.inner.subtopology_of(index).map(|s| s.id),
             serdes: match topic {
@@ -34,9 +35,9 @@ impl Topology {
     /// Returns pairs of a dead-letter topic and a source topic or pattern, for the sources that set `dead_letters`.
     pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
         let mut found = Vec::new();
-        for node in &self.inner.nodes {
+        for node in self.inner.nodes.iter() {
             if let Some(dead_letters) = own_errors(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
-                let topics = node.source_topics().into_iter();
+                let topics = node.source_topics().iter();
                 found.extend(topics.map(|topic| (dead_letters.clone(), topic.name().clone())));
             }
         }

@@ -2,37 +2,37 @@
 use std::sync::Arc;
 
 use super::{
-    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
-    analysis::flow::Flow,
-    attempt::Attempt,
+    Nodes, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
+    analysis::Checked,
     describe, fingerprint,
     java_hash::java_set_order,
-    node::{Node, NodeKind, reachable, store_users},
+    node::{Node, NodeKind, store_users, with_reachable},
     writer::Copartition,
 };
 
-pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Attempt {
+/// Returns the nodes of each sub-topology and global store, by its ID.
+pub(super) fn groups(writer: &TopologyWriter) -> Vec<Vec<usize>> {
     let mut groups = components(&writer.nodes);
     groups.sort_by_key(|members| writer.added_sources.contains(&writer.nodes[members[0]].name));
     groups.sort_by_key(|members| writer.last_sources.contains(&writer.nodes[members[0]].name));
+    groups
+}
+
+pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology {
     let mut subtopologies = Vec::new();
     let mut globals = Vec::new();
-    for (id, members) in groups.iter().enumerate() {
-        let id = u32::try_from(id).unwrap_or(u32::MAX);
+    for (id, members) in (0..).zip(&checked.groups) {
         if members.iter().any(|n| writer.nodes[*n].is_global_source()) {
             globals.push((id, members.clone()));
         } else {
             subtopologies.push(subtopology(id, members, &writer));
         }
     }
-    let description = describe::describe(&writer.nodes, &groups);
+    let description = describe::describe(&writer.nodes, &checked.groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
-    let analysis = super::Analysis::new(&mut writer, &mut subtopologies, flows);
-    let (mut attempt, warnings) = (Attempt::of(&writer), writer.warnings());
-    if !attempt.errors.is_empty() {
-        return attempt;
-    }
-    attempt.topology = Some(Topology {
+    let analysis = super::Analysis::new(&mut writer, &mut subtopologies, checked);
+    let warnings = writer.warnings();
+    Topology {
         merges: Arc::default(),
         by_input_key: Vec::new(),
         version: None,
@@ -56,23 +56,22 @@ pub(super) fn topology(mut writer: TopologyWriter, flows: &[Flow]) -> Attempt {
             event_time: writer.event_time,
             wrapper: writer.wrapper,
         }),
-    });
-    attempt
+    }
 }
 
 /// Returns the connected components in the order of their first nodes. The nodes of each are in ascending order.
-fn components(nodes: &[Node]) -> Vec<Vec<usize>> {
+fn components(nodes: &Nodes) -> Vec<Vec<usize>> {
     let neighbours = |n: usize| -> Vec<usize> {
         let node = &nodes[n];
         let by_edge = node.parents.iter().chain(&node.children).copied();
         let by_store = node.stores.iter().flat_map(|store| store_users(nodes, store));
         by_edge.chain(by_store).collect()
     };
-    let mut groups: Vec<Vec<usize>> = Vec::new();
+    let (mut groups, mut is_grouped) = (Vec::new(), vec![false; nodes.len()]);
     for index in 0..nodes.len() {
-        if !groups.iter().any(|group| group.contains(&index)) {
-            let mut members = reachable(index, neighbours);
-            members.insert(index);
+        if !is_grouped[index] {
+            let members = with_reachable(vec![index], neighbours);
+            members.iter().for_each(|n| is_grouped[*n] = true);
             groups.push(members.into_iter().collect());
         }
     }
@@ -92,8 +91,8 @@ fn subtopology(id: u32, members: &[usize], writer: &TopologyWriter) -> Subtopolo
     sources.dedup_by(|(a, _), (b, _)| a == b);
     let mut sinks: Vec<TopicRef> = Vec::new();
     for topic in nodes().filter_map(Node::sink_topic) {
-        if !sinks.contains(&topic) {
-            sinks.push(topic);
+        if !sinks.contains(topic) {
+            sinks.push(topic.clone());
         }
     }
     let is_used = |store: &&StoreBuilder| nodes().any(|node| node.uses(store));
@@ -191,6 +190,7 @@ fn topics<'a>(
         .filter_map(|name| writer.by_name.get(name).copied())
         .filter(move |index| predicate(*index))
         .flat_map(|index| writer.nodes[index].source_topics())
+        .cloned()
 }
 
 /// Merges overlapping groups, because all their members must have the same partition count.

@@ -1,10 +1,13 @@
 //! Finds the async operators of a task, and the operators downstream of them.
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::node::{Node, async_settings, descendants};
+use super::{
+    Nodes,
+    node::{async_settings, descendants},
+};
 use crate::engine::{TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
 
-pub(super) fn delayed_nodes(nodes: &[Node]) -> BTreeSet<Arc<str>> {
+pub(super) fn delayed_nodes(nodes: &Nodes) -> BTreeSet<Arc<str>> {
     (0..nodes.len())
         .filter(|n| async_settings(&nodes[*n]).is_some())
         .flat_map(|index| descendants(nodes, index))
@@ -14,7 +17,7 @@ pub(super) fn delayed_nodes(nodes: &[Node]) -> BTreeSet<Arc<str>> {
 
 /// Returns the async operators of a task in topology order. `hooks` has an entry for each node of the topology.
 pub(super) fn async_operator_nodes(
-    nodes: &[Node],
+    nodes: &Nodes,
     cx: &TaskContext,
     hooks: &[Hooks],
     timed: &[TimedNode],

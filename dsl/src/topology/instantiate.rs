@@ -49,7 +49,10 @@ type Selection = (Vec<usize>, Vec<TopicRef>, Vec<TopicRef>);
 fn select(topology: &Topology, part: GraphPart<'_>) -> Result<Selection, Box<ProcessError>> {
     let (nodes, parts) = (&topology.inner.nodes, topology.subtopologies());
     let global_nodes = topology.inner.globals.iter().flat_map(|(_, nodes)| nodes).copied();
-    let global_sources = global_nodes.clone().flat_map(|index| nodes[index].source_topics());
+    let global_sources = global_nodes
+        .clone()
+        .flat_map(|index| nodes[index].source_topics())
+        .cloned();
     let error = |node: &str, message: &str| ProcessError::new(ProcessErrorKind::Other, &node.into(), message);
     Ok(match part {
         GraphPart::Task(id) | GraphPart::BackfillingTask(id) | GraphPart::DormantTask(id) => {
@@ -94,7 +97,7 @@ fn assemble(
         let children = node.children.iter().copied();
         let children = children.filter_map(|n| Some((data.nodes[n].name.clone(), ports[n].as_ref()?)));
         let topic = node.sink_topic();
-        let sink = sink_topics.iter().position(|known| Some(known) == topic.as_ref());
+        let sink = sink_topics.iter().position(|known| Some(known) == topic);
         let mut scope = NodeScope {
             name: &node.name,
             context: &context,

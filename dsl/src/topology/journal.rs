@@ -109,7 +109,7 @@ impl Topology {
         let topic = Some(TopicRef::External(topic.into()));
         self.inner
             .after_skipped_calls()
-            .all(|(_, node)| node.sink_topic() != topic)
+            .all(|(_, node)| node.sink_topic() != topic.as_ref())
     }
 
     /// Returns for how long a record of a source topic can affect the state, with the store that contributes most.

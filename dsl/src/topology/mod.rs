@@ -29,6 +29,7 @@ mod journal;
 pub(crate) mod keys;
 mod naming;
 pub(crate) mod node;
+mod nodes;
 pub(crate) mod operator;
 mod optimize;
 mod origin;
@@ -92,6 +93,7 @@ pub(crate) use writer::TopologyWriter;
 
 use analysis::{Analysis, deadlines, time_flow};
 use node::Node;
+use nodes::Nodes;
 
 /// The argument of `Consumed::sort_within`, by topic.
 pub(crate) type SortBounds = std::collections::BTreeMap<Arc<str>, std::time::Duration>;
@@ -116,7 +118,7 @@ pub struct Subtopology {
 }
 
 pub(crate) struct TopologyData {
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) nodes: Nodes,
     pub(crate) subtopologies: Vec<Subtopology>,
     /// Group id and nodes of each global table.
     pub(crate) globals: Vec<(u32, Vec<usize>)>,

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::engine::{NodeFactory, SourceFactory};
 
 use super::{
-    InternalTopic, OffsetReset, StoreBuilder, TopicRef,
+    InternalTopic, Nodes, OffsetReset, StoreBuilder, TopicRef,
     operator::{CallOrdering, Operator, Span, State, Time, Timing, TopicKind, Updates},
 };
 
@@ -80,11 +80,13 @@ pub(crate) struct Node {
     pub(crate) parents: Vec<usize>,
     pub(crate) children: Vec<usize>,
     pub(crate) stores: Vec<Arc<str>>,
+    /// The topics in `kind`, in a form that can be borrowed. [`Nodes`] fills it.
+    pub(super) topics: Vec<TopicRef>,
     pub(crate) operator: Operator,
 }
 
-pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
-    node.sink_topic().filter(is_internal)
+pub(super) fn internal_sink(node: &Node) -> Option<&TopicRef> {
+    node.sink_topic().filter(|topic| is_internal(topic))
 }
 
 pub(super) fn is_internal(topic: &TopicRef) -> bool {
@@ -113,18 +115,12 @@ pub(super) fn is_window_suppression(node: &Node) -> bool {
 
 impl Node {
     /// Returns the topics that the node reads. Only a source has any.
-    pub(crate) fn source_topics(&self) -> Vec<TopicRef> {
-        match &self.kind {
-            NodeKind::Source { topics, .. } => topics.refs(),
-            _ => Vec::new(),
-        }
+    pub(crate) fn source_topics(&self) -> &[TopicRef] {
+        if self.is_sink() { &[] } else { &self.topics }
     }
     /// Returns the topic that the node writes. Only a sink with a fixed topic has one.
-    pub(super) fn sink_topic(&self) -> Option<TopicRef> {
-        match &self.kind {
-            NodeKind::Sink { target, .. } => target.topic(),
-            _ => None,
-        }
+    pub(super) fn sink_topic(&self) -> Option<&TopicRef> {
+        if self.is_sink() { self.topics.first() } else { None }
     }
 
     /// Returns what the node's topic is for. Only a source has a kind.
@@ -180,28 +176,33 @@ impl Node {
 }
 
 /// Returns the nodes that use a store, in topology order. The first one writes it.
-pub(super) fn store_users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
-    (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
+pub(super) fn store_users<'a>(nodes: &'a Nodes, store: &'a str) -> impl Iterator<Item = usize> + 'a {
+    nodes.by_store.get(store).iter().copied()
 }
 
 /// Returns the first user of a store, which is the one that writes it.
-pub(crate) fn store_owner(nodes: &[Node], store: &str) -> Option<usize> {
+pub(crate) fn store_owner(nodes: &Nodes, store: &str) -> Option<usize> {
     store_users(nodes, store).next()
 }
 
 /// Returns the nodes downstream of a node in its task.
-pub(super) fn descendants(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+pub(super) fn descendants(nodes: &Nodes, index: usize) -> BTreeSet<usize> {
     reachable(index, |n| nodes[n].children.clone())
 }
 
 /// Returns the nodes upstream of a node in its task.
-pub(super) fn ancestors(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+pub(super) fn ancestors(nodes: &Nodes, index: usize) -> BTreeSet<usize> {
     reachable(index, |n| nodes[n].parents.clone())
 }
 
 /// Returns the nodes that can be reached from `from` in one or more steps.
 pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTreeSet<usize> {
-    let (mut found, mut open) = (BTreeSet::new(), next(from));
+    with_reachable(next(from), next)
+}
+
+/// Returns the nodes in `open` and those that can be reached from them.
+pub(super) fn with_reachable(mut open: Vec<usize>, next: impl Fn(usize) -> Vec<usize>) -> BTreeSet<usize> {
+    let mut found = BTreeSet::new();
     while let Some(n) = open.pop() {
         if found.insert(n) {
             open.extend(next(n));
@@ -211,7 +212,7 @@ pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTre
 }
 
 /// Returns the nodes in `pending` and their ancestors in the task. The depth-first search starts at `pending.last()`.
-pub(super) fn depth_first_upstream(nodes: &[Node], mut pending: Vec<usize>) -> Vec<usize> {
+pub(super) fn depth_first_upstream(nodes: &Nodes, mut pending: Vec<usize>) -> Vec<usize> {
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
     while let Some(index) = pending.pop() {
         if seen.insert(index) {
@@ -223,17 +224,15 @@ pub(super) fn depth_first_upstream(nodes: &[Node], mut pending: Vec<usize>) -> V
 }
 
 /// Returns the parents of a node. For a repartition source, these are the sinks of its topic.
-pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
-    let read = nodes[index].source_topics();
-    let writes = |n: &usize| internal_sink(&nodes[*n]).is_some_and(|topic| read.contains(&topic));
-    match read.is_empty() {
-        true => nodes[index].parents.clone(),
-        false => (0..nodes.len()).filter(writes).collect(),
+pub(super) fn parents(nodes: &Nodes, index: usize) -> Vec<usize> {
+    match nodes[index].source_topics() {
+        [topic @ TopicRef::Internal(_)] => topic_writers(nodes, topic).collect(),
+        _ => nodes[index].parents.clone(),
     }
 }
 
 /// Returns the parents of a node in its task. For the source of records that return, that is the node that has sent them.
-pub(super) fn parents_in_task(nodes: &[Node], index: usize) -> Vec<usize> {
+pub(super) fn parents_in_task(nodes: &Nodes, index: usize) -> Vec<usize> {
     if nodes[index].topic_kind() != Some(TopicKind::Returns) {
         return nodes[index].parents.clone();
     }
@@ -242,70 +241,82 @@ pub(super) fn parents_in_task(nodes: &[Node], index: usize) -> Vec<usize> {
 }
 
 /// Returns the topics that decide the partition of the records of the sources among `indices`.
-pub(super) fn partitioning_topics(nodes: &[Node], indices: &BTreeSet<usize>) -> Vec<TopicRef> {
+pub(super) fn partitioning_topics(nodes: &Nodes, indices: &BTreeSet<usize>) -> Vec<TopicRef> {
     let decides = |n: &usize| nodes[*n].topic_kind() != Some(TopicKind::Returns);
     topics_read(nodes, indices.iter().copied().filter(decides))
 }
 
 /// Returns the children of a node. For a repartition sink, these are the sources of its topic.
-pub(super) fn children(nodes: &[Node], index: usize) -> Vec<usize> {
+pub(super) fn children(nodes: &Nodes, index: usize) -> Vec<usize> {
     match internal_sink(&nodes[index]) {
-        Some(topic) => topic_readers(nodes, &topic).collect(),
+        Some(topic) => topic_readers(nodes, topic).collect(),
         None => nodes[index].children.clone(),
     }
 }
 
 /// Returns the nodes downstream, also through repartition topics.
-pub(super) fn reachable_from(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+pub(super) fn reachable_from(nodes: &Nodes, index: usize) -> BTreeSet<usize> {
     reachable(index, |n| children(nodes, n))
 }
 
 /// Returns a node and the nodes upstream of it, also through repartition topics.
-pub(super) fn with_upstream(nodes: &[Node], index: usize) -> BTreeSet<usize> {
-    let upstream = reachable(index, |n| parents(nodes, n));
-    upstream.into_iter().chain([index]).collect()
+pub(super) fn with_upstream(nodes: &Nodes, index: usize) -> BTreeSet<usize> {
+    with_reachable(vec![index], |n| parents(nodes, n))
 }
 
 /// Returns the children of a node in its task, and all users of the stores that it writes.
-pub(super) fn dependents(nodes: &[Node], index: usize) -> Vec<usize> {
+pub(super) fn dependents(nodes: &Nodes, index: usize) -> Vec<usize> {
     let users = owned_stores(nodes, index).flat_map(|store| store_users(nodes, store));
     users.chain(nodes[index].children.clone()).collect()
 }
 
 /// Returns the stores that a node writes.
-pub(super) fn owned_stores(nodes: &[Node], index: usize) -> impl Iterator<Item = &Arc<str>> {
+pub(super) fn owned_stores(nodes: &Nodes, index: usize) -> impl Iterator<Item = &Arc<str>> {
     let stores = nodes[index].stores.iter();
     stores.filter(move |store| store_owner(nodes, store) == Some(index))
 }
 
-pub(super) fn topic_readers(nodes: &[Node], topic: &TopicRef) -> impl Iterator<Item = usize> {
-    (0..nodes.len()).filter(move |n| nodes[*n].source_topics().contains(topic))
+pub(super) fn topic_readers(nodes: &Nodes, topic: &TopicRef) -> impl Iterator<Item = usize> {
+    let named = nodes.by_topic.get(topic.name()).iter().copied();
+    named.filter(move |n| nodes[*n].source_topics().contains(topic))
+}
+
+pub(super) fn topic_writers(nodes: &Nodes, topic: &TopicRef) -> impl Iterator<Item = usize> {
+    let named = nodes.by_topic.get(topic.name()).iter().copied();
+    named.filter(move |n| nodes[*n].sink_topic() == Some(topic))
 }
 
 /// Returns the sinks with the topic of `sink`, including itself. Any two dynamic sinks may choose the same topic.
-pub(super) fn same_topic(nodes: &[Node], sink: usize) -> impl Iterator<Item = usize> {
-    let topic = nodes[sink].sink_topic();
-    (0..nodes.len()).filter(move |n| nodes[*n].is_sink() && nodes[*n].sink_topic() == topic)
+pub(super) fn same_topic(nodes: &Nodes, sink: usize) -> impl Iterator<Item = usize> {
+    let sinks = match nodes[sink].sink_topic() {
+        Some(topic) => Vec::from_iter(topic_writers(nodes, topic)),
+        None => Vec::from_iter((0..nodes.len()).filter(|n| nodes[*n].is_dynamic_sink())),
+    };
+    sinks.into_iter()
 }
 
 /// Returns the topics of the sources among `indices`.
-pub(super) fn topics_read(nodes: &[Node], indices: impl IntoIterator<Item = usize>) -> Vec<TopicRef> {
-    indices.into_iter().flat_map(|n| nodes[n].source_topics()).collect()
+pub(super) fn topics_read(nodes: &Nodes, indices: impl IntoIterator<Item = usize>) -> Vec<TopicRef> {
+    indices
+        .into_iter()
+        .flat_map(|n| nodes[n].source_topics())
+        .cloned()
+        .collect()
 }
 
 /// Returns a node and those that share its clock, in topology order.
-pub(super) fn clock_users(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
-    let clock = move |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
-    (0..nodes.len()).filter(move |n| *n == index || (clock(index).is_some() && clock(*n) == clock(index)))
+pub(super) fn clock_users(nodes: &Nodes, index: usize) -> impl Iterator<Item = usize> {
+    let sharing = timing(&nodes[index]).map(|timing| nodes.by_clock.get(&timing.store));
+    sharing.unwrap_or(&[index]).to_vec().into_iter()
 }
 
 /// Returns the nodes of the same operator, including this one: the sides of a join or the parts of a cogroup.
-pub(super) fn operator_parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+pub(super) fn operator_parts(nodes: &Nodes, index: usize) -> impl Iterator<Item = usize> {
     let own = &nodes[index];
     if timing(own).is_some() || own.stores.is_empty() || own.children.is_empty() {
         return Vec::from_iter(clock_users(nodes, index)).into_iter();
     }
     // Without windows, the parts of a cogroup have only their store and their output in common.
     let is_part = |n: &usize| nodes[*n].stores.first() == own.stores.first() && nodes[*n].children == own.children;
-    Vec::from_iter((0..nodes.len()).filter(is_part)).into_iter()
+    Vec::from_iter(store_users(nodes, &own.stores[0]).filter(is_part)).into_iter()
 }

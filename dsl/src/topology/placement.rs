@@ -11,9 +11,9 @@ use std::{
 };
 
 use super::{
-    OffsetReset, Subtopology, TopicKind, TopicRef, Topology,
+    Nodes, OffsetReset, Subtopology, TopicKind, TopicRef, Topology,
     growth::stateful_inputs,
-    node::{Node, is_internal, parents_in_task, reachable, store_users, topic_readers, topics_read},
+    node::{is_internal, parents_in_task, reachable, store_users, topic_readers, topics_read},
     source_errors::own_errors,
 };
 use crate::{
@@ -28,7 +28,7 @@ pub struct PlacedInput<'a> {
     pub reset: OffsetReset,
     pub cut_over: Option<i64>,
     keys: &'a Arc<dyn KeyBytes>,
-    nodes: &'a [Node],
+    nodes: &'a Nodes,
     source: usize,
 }
 

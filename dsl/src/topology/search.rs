@@ -2,7 +2,12 @@
 //!
 //! Whether a topic is needed, and whether it is possible, depends on the whole topology. So the topology is written
 //! and checked, and then written again with other choices.
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
 
 use super::{
     Builder, TopologyWriter,
@@ -68,12 +73,13 @@ pub(super) fn best(builder: &Builder, write: Write<'_>) -> Attempt {
     let outputs = shared_outputs::candidates(builder, &plain).map(Candidate::Output);
     let all = Vec::from_iter(branches.chain(outputs));
     let choices = Choices {
-        is_rejected_otherwise: !plain.errors.is_empty(),
+        is_rejected_otherwise: plain.errors().next().is_some(),
         ..Choices::default()
     };
     let mut search = Search {
         write,
         plain: &plain,
+        tried: BTreeMap::new(),
         best: with_round_trips(write, &Vec::from_iter(&all), choices.clone()),
     };
     // One of two topics from the same input can be needed only because of the other, so they are first dropped together.
@@ -107,6 +113,8 @@ struct Search<'a> {
     /// The topology without any [`Candidate`].
     plain: &'a Attempt,
     best: Trial<'a>,
+    /// The cost of each set of topics that `drop_unneeded` has tried. It never varies the other choices.
+    tried: BTreeMap<Vec<*const Candidate<'a>>, [usize; 6]>,
 }
 
 impl<'a> Search<'a> {
@@ -132,11 +140,16 @@ impl<'a> Search<'a> {
         if dropped == 0 {
             return;
         }
-        let fewer = attempt(self.write, &rest, self.best.choices.clone());
-        let (new, old) = (self.cost(&fewer.result), self.cost(&self.best.result));
+        let try_rest = || attempt(self.write, &rest, self.best.choices.clone());
+        let key = Vec::from_iter(rest.iter().map(|topic| std::ptr::from_ref(*topic)));
+        let mut fewer = None;
+        let known = self.tried.get(&key).copied();
+        let new = known.unwrap_or_else(|| self.cost(&fewer.insert(try_rest()).result));
+        let old = self.cost(&self.best.result);
+        self.tried.insert(key, new);
         // Among several, a harmful topic must not outweigh a needed one.
         if new.iter().zip(&old).all(|(new, old)| new <= old) || (dropped == 1 && new < old) {
-            self.best = fewer;
+            self.best = fewer.unwrap_or_else(try_rest);
         } else if groups.len() > 1 {
             // An early topic can serve several later operators, so the later ones are dropped first.
             let (earlier, later) = groups.split_at(groups.len() / 2);
@@ -152,7 +165,7 @@ fn attempt<'a>(write: Write<'_>, topics: &[&'a Candidate<'a>], mut choices: Choi
     loop {
         choices.requested = Rc::default();
         let (result, count) = (write(choices.clone(), topics), choices.delayed.len());
-        (choices.delayed).extend(result.hazards.iter().filter_map(|hazard| hazard.delay.clone()));
+        (choices.delayed).extend(result.writer.hazards.iter().filter_map(|hazard| hazard.delay.clone()));
         if choices.delayed.len() == count {
             let topics = topics.to_vec();
             return Trial {

@@ -34,7 +34,11 @@ pub(super) fn candidates<'a>(builder: &'a Builder, plain: &Attempt) -> impl Iter
     let accepts_any_order = builder.accepted.contains(&Risk::OutputOrder);
     let is_unordered = move |output: &&SharedOutput| {
         let name = &builder.nodes[output.sink.0].name;
-        plain.hazards.iter().any(|hazard| hazard.unordered_sink() == Some(name))
+        plain
+            .writer
+            .hazards
+            .iter()
+            .any(|hazard| hazard.unordered_sink() == Some(name))
     };
     by_topic.into_values().filter(move |sinks| {
         let is_option = match sinks.iter().any(|output| output.repartition.is_some()) {
@@ -99,11 +103,13 @@ pub(super) fn write_second_sink(builder: &Builder, sinks: &[&SharedOutput], writ
             InternalTopic::repartition(&owner.named(builder, ""), None),
             owner.named(builder, "-source"),
         );
-        for (_, index, _) in sharing {
-            if let NodeKind::Sink { target, .. } = &mut writer.nodes[*index].kind {
+        writer.nodes.change_topics(|index, kind| {
+            if let NodeKind::Sink { target, .. } = kind
+                && sharing.iter().any(|(_, sink, _)| *sink == index)
+            {
                 *target = SinkTarget::Internal(topic.clone());
             }
-        }
+        });
         writer.added_sources.push(reader.clone());
         writer.add_reader(&reader, topic, TopicKind::Repartition, main.source.clone());
         readers.push(reader);

@@ -40,7 +40,7 @@ pub(super) fn by_topic(data: &TopologyData, members: &[usize], application_id: &
     for index in members {
         for topic in nodes[*index].source_topics() {
             let errors = inherited_errors(data, *index);
-            found.add(&topic, application_id, errors.cloned().unwrap_or_default());
+            found.add(topic, application_id, errors.cloned().unwrap_or_default());
             if let Some(errors) = request_errors(data, *index) {
                 found
                     .of_requests

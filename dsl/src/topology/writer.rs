@@ -9,10 +9,10 @@ use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
 use crate::engine::{NodeFactory, OffsetReset, ProcessorWrapper, SourceFactory};
 
 use super::{
-    CallSite, InternalTopic, Operator, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, TopicKind,
-    TopicRef, TopologyConfig, Violation, ViolationKind,
+    CallSite, InternalTopic, Nodes, Operator, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource,
+    TopicKind, TopicRef, TopologyConfig, Violation, ViolationKind,
+    analysis::Checked,
     attempt::Attempt,
-    group,
     naming::name_problem,
     node::{Node, NodeKind, is_internal, owned_stores, topics_read},
 };
@@ -28,7 +28,7 @@ pub(crate) struct Copartition {
 
 #[derive(Clone, Default)]
 pub(crate) struct TopologyWriter {
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) nodes: Nodes,
     pub(crate) by_name: HashMap<Arc<str>, usize>,
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) hazards: Vec<super::Hazard>,
@@ -117,7 +117,7 @@ impl TopologyWriter {
         node.is_sink()
             && node
                 .sink_topic()
-                .is_none_or(|topic| !is_internal(&topic) && !has_replies(&topic))
+                .is_none_or(|topic| !is_internal(topic) && !has_replies(topic))
     }
 
     /// Returns the name by which the user knows a node, with its source line if that is known.
@@ -167,8 +167,7 @@ impl TopologyWriter {
     }
     #[track_caller]
     fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) {
-        let mut read = self.nodes.iter().flat_map(Node::source_topics);
-        if read.any(|read| read.name() == topic) {
+        if self.nodes.by_topic.get(topic).iter().any(|n| !self.nodes[*n].is_sink()) {
             self.reject_part(name, format!("topic {topic} is already read by another source"));
         }
     }
@@ -226,6 +225,7 @@ impl TopologyWriter {
             parents: parent_indices,
             children: vec![],
             stores: vec![],
+            topics: vec![],
             operator,
         });
     }
@@ -278,9 +278,8 @@ impl TopologyWriter {
             self.reject_part(processor, format!("there is no store {store}: add it first"));
             return;
         }
-        match self.by_name.get(processor).and_then(|i| self.nodes.get_mut(*i)) {
-            Some(node) if !node.stores.contains(store) => node.stores.push(store.clone()),
-            Some(_) => {}
+        match self.by_name.get(processor) {
+            Some(index) => self.nodes.connect(*index, store),
             None => self.reject_part(processor, format!("there is no operator to connect store {store} to")),
         }
     }
@@ -308,8 +307,8 @@ impl TopologyWriter {
         };
         self.add_node(source.0, kind, &[], Operator::map());
         self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1, processor.2);
-        if let Some(node) = self.by_name.get(processor.0).and_then(|i| self.nodes.get_mut(*i)) {
-            node.stores.push(store_name);
+        if let Some(index) = self.by_name.get(processor.0) {
+            self.nodes.connect(*index, &store_name);
         }
         self.global_stores.push(StoreBuilder {
             source_changelog: Some(topic.clone()),
@@ -361,8 +360,8 @@ impl TopologyWriter {
         for Copartition { sources: group, .. } in self.copartitioned.clone() {
             let sources = group.iter().filter_map(|source| self.by_name.get(source));
             let topics = sources.flat_map(|n| self.nodes[*n].source_topics());
-            let enforced = |topic: TopicRef| match topic {
-                TopicRef::Internal(topic) => Some((topic.name, topic.partitions?)),
+            let enforced = |topic: &TopicRef| match topic {
+                TopicRef::Internal(topic) => Some((topic.name.clone(), topic.partitions?)),
                 _ => None,
             };
             // `None` unless all topics have an enforced count. The topics of a pattern are not known yet.
@@ -384,7 +383,9 @@ impl TopologyWriter {
         };
         let stores = self.stores.iter().filter(logged_or_joined);
         let topics = self.nodes.iter().flat_map(Node::source_topics);
-        let topics = topics.filter(is_internal).map(|topic| topic.name().clone());
+        let topics = topics
+            .filter(|topic| is_internal(topic))
+            .map(|topic| topic.name().clone());
         let created_names = stores.map(|s| s.spec.name.clone()).chain(topics);
         // Kafka Streams exempts foreign-key joins: it requires a name for the store, but not for the join.
         let created_names =
@@ -420,11 +421,11 @@ impl TopologyWriter {
         };
         self.add_store(store, std::slice::from_ref(processor.0));
     }
-    /// Checks the rules and creates the topology. `has_rejected_calls` says whether sources may have been left out.
+    /// Checks the rules. `has_rejected_calls` says whether sources may have been left out.
     pub(crate) fn finish(mut self, has_rejected_calls: bool) -> Attempt {
         if self.is_incomplete {
             // The rules would only report the consequences.
-            return Attempt::of(&self);
+            return Attempt::new(self, None);
         }
         self.add_emitted_stores();
         self.add_time_indexes();
@@ -439,7 +440,8 @@ impl TopologyWriter {
         if self.violations.is_empty() && !has_rejected_calls && self.nodes.iter().all(|n| n.topic_kind().is_none()) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
         }
-        group::topology(self, &flows)
+        let checked = Checked::new(&mut self, flows);
+        Attempt::new(self, Some(checked))
     }
 }
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use millstream_state::StoreKind;
 
 use crate::topology::{
-    StoreBuilder,
-    node::{Node, async_settings, dependents, owned_stores, reachable, store_owner, store_users},
+    Nodes, StoreBuilder,
+    node::{async_settings, dependents, owned_stores, reachable, store_owner, store_users},
 };
 
 /// The position of one store's changes in that order.
@@ -23,7 +23,7 @@ pub struct ChangelogOrder {
 
 impl ChangelogOrder {
     /// Returns `None` if the store's changes can be logged immediately.
-    pub(super) fn of(store: &StoreBuilder, nodes: &[Node], stores: &[StoreBuilder]) -> Option<Self> {
+    pub(super) fn of(store: &StoreBuilder, nodes: &Nodes, stores: &[StoreBuilder]) -> Option<Self> {
         let mut users = store_users(nodes, &store.spec.name);
         // Scores are logged like timers, because only the expiry of its score removes a value from a list.
         let (writer, has_timers) = (users.next()?, store.timer_keys.is_some() || store.has_scores);
@@ -57,7 +57,7 @@ impl ChangelogOrder {
     }
 }
 
-fn find_affected_stores(store: &Arc<str>, nodes: &[Node], stores: &[StoreBuilder]) -> Option<Vec<Arc<str>>> {
+fn find_affected_stores(store: &Arc<str>, nodes: &Nodes, stores: &[StoreBuilder]) -> Option<Vec<Arc<str>>> {
     let mut affected = Vec::new();
     for n in reachable(store_owner(nodes, store)?, |n| dependents(nodes, n)) {
         let is_async = async_settings(&nodes[n]).is_some();

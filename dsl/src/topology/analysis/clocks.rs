@@ -8,8 +8,8 @@ use millstream_state::StoreKind;
 
 use super::{flow::EventTimeFlow, time_flow::TimeFlow};
 use crate::topology::{
-    OrderPlan, Subtopology, TopicRef, TopologyWriter,
-    node::{Node, is_window_suppression, operator_parts, reachable_from, store_users, timing},
+    Nodes, OrderPlan, Subtopology, TopicRef, TopologyWriter,
+    node::{is_window_suppression, operator_parts, reachable_from, store_users, timing},
     operator::{State, Time},
 };
 
@@ -26,10 +26,10 @@ pub(super) struct NodeClock {
 /// The clocks by node index. An operator without an entry keeps the time rules of an unordered topology.
 pub(super) type ClockPlan = BTreeMap<usize, NodeClock>;
 
-fn lanes(nodes: &[Node], flows: &[EventTimeFlow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
+fn lanes(nodes: &Nodes, flows: &[EventTimeFlow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
     let sources = operator_parts(nodes, index).flat_map(|part| &flows[part].sources);
     let topics = sources.flat_map(|source| nodes[*source].source_topics());
-    topics.filter_map(|topic| order.lane_of(&topic)).collect()
+    topics.filter_map(|topic| order.lane_of(topic)).collect()
 }
 
 /// Returns the nodes whose records can be arbitrarily far behind the clock.
@@ -100,7 +100,7 @@ pub(super) fn plan(
 /// In an exact topology, a closed session is kept for one more gap, so that a record next to it is recognized as late.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
-pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology], is_exact: bool) {
+pub(super) fn extend_retention(nodes: &Nodes, clocks: &ClockPlan, subtopologies: &mut [Subtopology], is_exact: bool) {
     for store in subtopologies.iter_mut().flat_map(|subtopology| &mut subtopology.stores) {
         let keeps_closed_sessions = is_exact && matches!(store.spec.kind, StoreKind::Session { .. });
         // The first user writes the store. The others are readers, or the other side of a join.

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, rc::Rc, time::Duration};
 use millstream_state::StoreKind;
 
 use crate::topology::{
-    StoreBuilder, TopologyData, TopologyWriter,
+    Nodes, StoreBuilder, TopologyData, TopologyWriter,
     manifest::{Kind, Settings},
     node::{Node, NodeKind, ancestors, async_settings, descendants, reachable, store_owner, store_users},
 };
@@ -105,7 +105,7 @@ pub(super) struct DeadlineStore {
 
 /// Returns the stores with timers or a TTL, in topology order. An operator's timers come before its TTLs, so that a
 /// timer still sees a row that expires at the same time.
-pub(super) fn deadline_stores(nodes: &[Node], stores: &[StoreBuilder]) -> Vec<DeadlineStore> {
+pub(super) fn deadline_stores(nodes: &Nodes, stores: &[StoreBuilder]) -> Vec<DeadlineStore> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
         let own = timed().filter(|store| nodes[n].uses(store));

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use crate::topology::{
-    TopologyWriter,
+    Nodes, TopologyWriter,
     node::{
-        Node, NodeKind, async_settings, clock_users, dependents, parents, reachable, store_owner, timing, topic_readers,
+        NodeKind, async_settings, clock_users, dependents, parents, reachable, store_owner, timing, topic_readers,
+        topic_writers,
     },
     operator::{Output, Span, Time, TopicKind},
 };
@@ -109,10 +110,10 @@ pub(crate) fn derive(writer: &TopologyWriter) -> Vec<Flow> {
 
 /// Whether the records of a source cause further records in its topic. If that cycle has several of the user's topics,
 /// it returns at the one that is declared first. The others could be repartition topics.
-fn closes_cycle(nodes: &[Node], source: usize) -> bool {
+fn closes_cycle(nodes: &Nodes, source: usize) -> bool {
     let is_external = |n: usize| nodes[n].topic_kind() == Some(TopicKind::External);
     let next = |n: usize| match nodes[n].sink_topic() {
-        Some(topic) => topic_readers(nodes, &topic)
+        Some(topic) => topic_readers(nodes, topic)
             .filter(|n| *n >= source || !is_external(*n))
             .collect(),
         None => dependents(nodes, n),
@@ -122,7 +123,7 @@ fn closes_cycle(nodes: &[Node], source: usize) -> bool {
 
 /// Time also passes through the output topics that the application reads, so it is derived on demand.
 struct Times<'a> {
-    nodes: &'a [Node],
+    nodes: &'a Nodes,
     known: Vec<Option<EventTimeFlow>>,
     is_exact: bool,
 }
@@ -143,9 +144,11 @@ impl Times<'_> {
                 self_written_sources: (!flow.closes_cycle).then_some(index).into_iter().collect(),
                 ..EventTimeFlow::default()
             });
-            let read = node.source_topics();
-            let writes = |n: &usize| nodes[*n].sink_topic().is_some_and(|topic| read.contains(&topic));
-            (0..nodes.len()).filter(writes).collect()
+            let writers = node
+                .source_topics()
+                .iter()
+                .flat_map(|topic| topic_writers(nodes, topic));
+            Vec::from_iter(BTreeSet::from_iter(writers))
         } else {
             let parents = clock_users(nodes, index).flat_map(|part| nodes[part].parents.clone());
             parents.filter(|parent| *parent < index).collect()

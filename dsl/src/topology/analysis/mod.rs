@@ -27,7 +27,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use super::{
     ChangelogOrder, EventTime, HistoryPlan, InterleavingPlan, InternalTopic, KeyedInputs, OrderPlan, Route,
-    StoreBuilder, Subtopology, TopicRef, Topology, TopologyWriter,
+    StoreBuilder, Subtopology, TopicRef, Topology, TopologyWriter, group,
     node::{Node, async_settings},
     rules::{self, Plan},
     time_flow::TimeFlow,
@@ -49,22 +49,56 @@ pub(crate) struct Analysis {
     repartition_topics: HashMap<Arc<str>, InternalTopic>,
 }
 
-impl Analysis {
-    /// Also adds hazards to `writer`, and extends the retention of stores whose clocks lag.
-    pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology], flows: &[flow::Flow]) -> Self {
-        let time = TimeFlow::new(&writer.nodes, &writer.stores, flows);
-        let (mut order, conflicts) = ordering::plan(writer, subtopologies, &time);
-        own_updates::apply(writer, &mut order);
-        let plan = Plan {
+/// The part of the analysis that decides the violations and hazards.
+pub(super) struct Checked {
+    /// The nodes of each sub-topology and global store, by its ID.
+    pub(super) groups: Vec<Vec<usize>>,
+    flows: Vec<flow::Flow>,
+    time: TimeFlow,
+    order: OrderPlan,
+    lanes: Vec<Option<usize>>,
+    conflicts: Vec<ordering::Conflict>,
+}
+
+impl Checked {
+    /// Also adds violations and hazards to `writer`.
+    pub(super) fn new(writer: &mut TopologyWriter, flows: Vec<flow::Flow>) -> Self {
+        let groups = group::groups(writer);
+        let time = TimeFlow::new(&writer.nodes, &writer.stores, &flows);
+        let (mut order, conflicts) = ordering::plan(writer, &groups, &time);
+        let lanes = order.lanes_by_node(&writer.nodes);
+        own_updates::apply(writer, &mut order, &lanes);
+        let checked = Self {
+            groups,
+            flows,
+            time,
+            order,
+            lanes,
+            conflicts,
+        };
+        let hazards = rules::check(&checked.plan(writer));
+        writer.hazards.extend(hazards);
+        checked
+    }
+
+    fn plan<'a>(&'a self, writer: &'a TopologyWriter) -> Plan<'a> {
+        Plan {
             writer,
             nodes: &writer.nodes,
-            flows,
-            time: &time,
-            order: &order,
-            conflicts: &conflicts,
-        };
-        let (hazards, exact_rules) = (rules::check(&plan), exact_rules::plan(&plan));
-        writer.hazards.extend(hazards);
+            flows: &self.flows,
+            time: &self.time,
+            order: &self.order,
+            lanes: &self.lanes,
+            conflicts: &self.conflicts,
+        }
+    }
+}
+
+impl Analysis {
+    /// Also extends the retention of stores whose clocks lag.
+    pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology], checked: Checked) -> Self {
+        let exact_rules = exact_rules::plan(&checked.plan(writer));
+        let Checked { time, order, .. } = checked;
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);
         if writer.event_time != EventTime::default() {
@@ -72,8 +106,8 @@ impl Analysis {
         }
         let order_of =
             |store: &StoreBuilder| Some((store.spec.name.clone(), ChangelogOrder::of(store, nodes, stores)?));
-        let repartition_topic = |node: &Node| match node.source_topics().pop()? {
-            TopicRef::Internal(topic) => Some((node.name.clone(), topic)),
+        let repartition_topic = |node: &Node| match node.source_topics().last()? {
+            TopicRef::Internal(topic) => Some((node.name.clone(), topic.clone())),
             _ => None,
         };
         Self {

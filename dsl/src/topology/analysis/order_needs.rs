@@ -21,7 +21,7 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<(TopicRef, Arc<OrderNeed>)> {
             && !node.is_global_source()
             && let Some(need) = need_of(writer, index).map(Arc::new)
         {
-            needs.extend(node.source_topics().into_iter().map(|topic| (topic, need.clone())));
+            needs.extend(node.source_topics().iter().map(|topic| (topic.clone(), need.clone())));
         }
     }
     needs

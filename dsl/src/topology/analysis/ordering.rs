@@ -12,7 +12,7 @@ use std::{
 
 use super::time_flow::TimeFlow;
 use crate::topology::{
-    SinkTarget, SortBounds, SourceTopics, StoreBuilder, Subtopology, TopicKind, TopicRef, TopologyWriter,
+    Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter,
     derivation::senders,
     node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
     operator::{Output, Time, Values},
@@ -80,6 +80,17 @@ impl OrderPlan {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
     }
 
+    /// Returns the index of the lane of each node. Only a source can have one.
+    pub(super) fn lanes_by_node(&self, nodes: &Nodes) -> Vec<Option<usize>> {
+        let mut lanes = vec![None; nodes.len()];
+        for (index, lane) in self.lanes.iter().enumerate() {
+            for source in lane.topics.iter().flat_map(|topic| topic_readers(nodes, topic)) {
+                lanes[source] = Some(index);
+            }
+        }
+        lanes
+    }
+
     /// Returns the position of a topic in its lane.
     pub fn position_in_lane(&self, topic: &TopicRef) -> Option<usize> {
         self.lanes[self.lane_of(topic)?]
@@ -109,24 +120,23 @@ pub(crate) fn prepare(writer: &mut TopologyWriter) {
         return;
     }
     let mut patterns = Vec::new();
-    for node in &mut writer.nodes {
-        match &mut node.kind {
-            NodeKind::Source {
-                topics: SourceTopics::Internal(topic),
-                ..
-            }
-            | NodeKind::Sink {
-                target: SinkTarget::Internal(topic),
-                ..
-            } => topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into(),
-            NodeKind::Source {
-                topics: SourceTopics::Pattern(_),
-                ..
-            } => patterns.push(node.name.clone()),
-            _ => {}
+    writer.nodes.change_topics(|index, kind| match kind {
+        NodeKind::Source {
+            topics: SourceTopics::Internal(topic),
+            ..
         }
-    }
-    for name in patterns {
+        | NodeKind::Sink {
+            target: SinkTarget::Internal(topic),
+            ..
+        } => topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into(),
+        NodeKind::Source {
+            topics: SourceTopics::Pattern(_),
+            ..
+        } => patterns.push(index),
+        _ => {}
+    });
+    for index in patterns {
+        let name = writer.nodes[index].name.clone();
         writer.violation(
             &name,
             "EventTime::ordered() must know every input, so it cannot read a pattern: name the topics",
@@ -154,7 +164,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
 }
 
 /// Returns a node that does more with the updates of a cached store than to write them to a topic.
-pub(crate) fn cache_observer<'a>(nodes: &'a [Node], store: &StoreBuilder) -> Option<&'a Node> {
+pub(crate) fn cache_observer<'a>(nodes: &'a Nodes, store: &StoreBuilder) -> Option<&'a Node> {
     let owner = store_owner(nodes, &store.spec.name)?;
     let emits_updates = store.forwards_expiry && !nodes[owner].holds_results();
     let only_writes = |node: &Node| node.sink_topic().is_some() || node.operator.output == Output::Stream;
@@ -171,19 +181,21 @@ pub(crate) struct Conflict {
 }
 
 /// A source node and what its records reach.
-struct Source {
+struct Source<'a> {
+    index: usize,
     subtopology: u32,
-    topics: Vec<TopicRef>,
+    topics: &'a [TopicRef],
     kind: TopicKind,
     acts_on_time: bool,
     /// Whether one record can reach a node more than once.
     duplicates_records: bool,
     nodes: BTreeSet<usize>,
     stores: BTreeSet<Arc<str>>,
-    sinks: Vec<TopicRef>,
+    /// The source nodes of the repartition topics that it writes.
+    fed: BTreeSet<usize>,
 }
 
-impl Source {
+impl Source<'_> {
     fn shared_store<'a>(&'a self, other: &'a Self) -> Option<&'a Arc<str>> {
         self.stores.intersection(&other.stores).next()
     }
@@ -194,18 +206,15 @@ impl Source {
 }
 
 /// Plans the lanes and writers, and returns each place where order cannot be guaranteed.
-pub(super) fn plan(
-    writer: &TopologyWriter,
-    subtopologies: &[Subtopology],
-    time: &TimeFlow,
-) -> (OrderPlan, Vec<Conflict>) {
+pub(super) fn plan(writer: &TopologyWriter, groups: &[Vec<usize>], time: &TimeFlow) -> (OrderPlan, Vec<Conflict>) {
     let (nodes, mut plan, mut conflicts) = (&writer.nodes, OrderPlan::default(), Vec::new());
     if !writer.event_time.ordered {
         return (plan, conflicts);
     }
     plan.sort_bounds = writer.sort_bounds.clone();
-    let sources = sources_to_order(writer, subtopologies, time);
-    let labels = lane_labels(&sources, &mut conflicts);
+    let sources = sources_to_order(writer, groups, time);
+    let feeds = feeds(&sources);
+    let labels = lane_labels(&sources, &feeds, &mut conflicts);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
         let lane = *lane_of.entry(*label).or_insert_with(|| {
@@ -218,28 +227,24 @@ pub(super) fn plan(
             });
             plan.lanes.len() - 1
         });
-        plan.lanes[lane].topics.extend_from_slice(&source.topics);
-        let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
-        plan.lanes[lane].is_independent &= others.clone().all(|(other, _)| !source.meets(other));
-        plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
-        let subscribes = |sink: &TopicRef| {
-            topic_readers(nodes, sink).all(|n| matches!(nodes[n].topic_kind(), Some(TopicKind::Subscriptions { .. })))
-        };
-        plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.duplicates_records;
-        plan.sources.extend_from_slice(&source.topics);
+        plan.lanes[lane].topics.extend_from_slice(source.topics);
+        let others =
+            (0..sources.len()).filter(|n| sources[*n].subtopology == source.subtopology && labels[*n] != *label);
+        let others = Vec::from_iter(others.map(|n| &sources[n]));
+        plan.lanes[lane].is_independent &= others.iter().all(|other| !source.meets(other));
+        plan.lanes[lane].is_separate &= others.iter().all(|other| other.nodes.is_disjoint(&source.nodes));
+        let subscribes = |n: &usize| matches!(nodes[*n].topic_kind(), Some(TopicKind::Subscriptions { .. }));
+        plan.lanes[lane].is_separate &= source.fed.iter().all(subscribes) && !source.duplicates_records;
+        plan.sources.extend_from_slice(source.topics);
     }
     let ranks = ranks(nodes);
     for lane in &mut plan.lanes {
         lane.topics
             .sort_by_cached_key(|topic| topic_readers(nodes, topic).map(|n| &ranks[n]).min());
     }
-    for topic in &plan.sources {
-        let feeders = || {
-            sources
-                .iter()
-                .zip(&labels)
-                .filter(|(source, _)| source.sinks.contains(topic))
-        };
+    for feeds in feeds.chunk_by(|a, b| a.1 == b.1) {
+        let topic = &sources[feeds[0].1].topics[0];
+        let feeders = || feeds.iter().map(|(from, _)| (&sources[*from], &labels[*from]));
         let lanes: BTreeSet<usize> = feeders().map(|(_, label)| lane_of[label]).collect();
         // Lanes that share a store can update the same row. They form one writer, so that the updates stay in order.
         let share_state = feeders().any(|(a, x)| feeders().any(|(b, y)| x != y && a.shared_store(b).is_some()));
@@ -258,7 +263,7 @@ pub(super) fn plan(
 /// Returns a sort key for each node. Ties between topics go by the order of declaration. A topic whose records are resumed
 /// takes the place of the branch that it continues, so the branches of one input keep their depth-first order, and a
 /// record still precedes those that derive from it.
-pub(crate) fn ranks(nodes: &[Node]) -> Vec<Vec<usize>> {
+pub(crate) fn ranks(nodes: &Nodes) -> Vec<Vec<usize>> {
     let mut ranks = Vec::<Vec<usize>>::new();
     for (index, node) in nodes.iter().enumerate() {
         let resume = node
@@ -273,16 +278,16 @@ pub(crate) fn ranks(nodes: &[Node]) -> Vec<Vec<usize>> {
 }
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
-fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time: &TimeFlow) -> Vec<Source> {
+fn sources_to_order<'a>(writer: &'a TopologyWriter, groups: &[Vec<usize>], time: &TimeFlow) -> Vec<Source<'a>> {
     let (nodes, due_work_nodes) = (&writer.nodes, &time.due_work_nodes);
-    let needs_ordering = |s: &&Subtopology| {
-        s.sources.len() > 1
-            || s.sources.iter().chain(&s.sinks).any(is_internal)
-            || s.sources.iter().any(|topic| writer.history.covers(topic))
-            || s.sources
-                .iter()
-                .any(|topic| writer.sort_bounds.contains_key(topic.name()))
-            || s.nodes.iter().any(|n| due_work_nodes.contains(n))
+    let needs_ordering = |members: &[usize]| {
+        let topics = Vec::from_iter(members.iter().flat_map(|n| nodes[*n].source_topics()));
+        topics.iter().any(|topic| {
+            *topic != topics[0]
+                || is_internal(topic)
+                || writer.history.covers(topic)
+                || writer.sort_bounds.contains_key(topic.name())
+        }) || (members.iter()).any(|n| internal_sink(&nodes[*n]).is_some() || due_work_nodes.contains(n))
     };
     let acts_on_time = |n: &usize| {
         due_work_nodes.contains(n)
@@ -290,48 +295,56 @@ fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology], time
             || matches!(nodes[*n].operator.time, Time::Call(_) | Time::Hold(_))
             || nodes[*n].stores_replies()
     };
-    let source = |(index, node): (usize, &Node)| {
-        let NodeKind::Source { topics, kind, .. } = &node.kind else {
-            return None;
-        };
+    let source = |index: usize, subtopology: u32, acts_on_time: bool| {
+        let kind = nodes[index].topic_kind()?;
         let downstream = descendants(nodes, index);
-        let part = subtopologies
-            .iter()
-            .filter(needs_ordering)
-            .find(|s| s.nodes.contains(&index))?;
+        let sinks = downstream.iter().filter_map(|n| internal_sink(&nodes[*n]));
         let duplicates_records = |node: &Node| {
             let paths = node.parents.iter().filter(|n| **n == index || downstream.contains(n));
             node.operator.output == Output::Copies || paths.count() > 1
         };
         Some(Source {
             duplicates_records: downstream.iter().any(|n| duplicates_records(&nodes[*n])),
-            subtopology: part.id,
-            acts_on_time: part.nodes.iter().any(acts_on_time),
-            topics: topics.refs(),
-            kind: *kind,
+            index,
+            subtopology,
+            acts_on_time,
+            topics: nodes[index].source_topics(),
+            kind,
             stores: downstream
                 .iter()
                 .flat_map(|n| nodes[*n].current_stores())
                 .cloned()
                 .collect(),
-            sinks: downstream.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
+            fed: sinks.flat_map(|topic| topic_readers(nodes, topic)).collect(),
             nodes: downstream,
         })
     };
-    nodes.iter().enumerate().filter_map(source).collect()
+    let mut sources = Vec::new();
+    for (id, members) in (0..).zip(groups) {
+        if needs_ordering(members) && !members.iter().any(|n| nodes[*n].is_global_source()) {
+            let acts_on_time = members.iter().any(acts_on_time);
+            sources.extend(members.iter().filter_map(|n| source(*n, id, acts_on_time)));
+        }
+    }
+    sources.sort_by_key(|source| source.index);
+    sources
+}
+
+/// Returns the positions of each two sources of which the first writes the topic of the second, sorted by the second.
+fn feeds(sources: &[Source<'_>]) -> Vec<(usize, usize)> {
+    let position = |n: &usize| sources.binary_search_by_key(n, |source| source.index).ok();
+    let fed_by = |from: usize| sources[from].fed.iter().filter_map(position).map(move |to| (from, to));
+    let mut feeds = Vec::from_iter((0..sources.len()).flat_map(fed_by));
+    feeds.sort_by_key(|(_, to)| *to);
+    feeds
 }
 
 /// Returns a label for each source. Sources with the same label form a lane. Each source starts in its own lane, and
 /// two lanes of a sub-topology are merged unless that creates a cycle. Sources that share a store are merged first,
 /// because results depend on the order of their records.
-fn lane_labels(sources: &[Source], conflicts: &mut Vec<Conflict>) -> Vec<usize> {
-    let index_pairs = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
-    let feeds: Vec<_> = index_pairs()
-        .filter(|(a, b)| sources[*b].topics.iter().any(|t| sources[*a].sinks.contains(t)))
-        .collect();
-    let mut pairs: Vec<_> = index_pairs()
-        .filter(|(a, b)| a < b && sources[*a].subtopology == sources[*b].subtopology)
-        .collect();
+fn lane_labels(sources: &[Source<'_>], feeds: &[(usize, usize)], conflicts: &mut Vec<Conflict>) -> Vec<usize> {
+    let earlier = |b: usize| (0..b).filter(move |a| sources[*a].subtopology == sources[b].subtopology);
+    let mut pairs = Vec::from_iter((0..sources.len()).flat_map(|b| earlier(b).map(move |a| (a, b))));
     pairs.sort_by_key(|(a, b)| {
         let (a, b) = (&sources[*a], &sources[*b]);
         // An input must wait for the returning records that it meets, and not for the input that sends them.

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use crate::topology::{
-    OrderPlan, TopicRef, TopologyWriter,
-    node::{Node, depth_first_upstream, operator_parts, store_owner, topic_readers, with_upstream},
+    Nodes, OrderPlan, TopicRef, TopologyWriter,
+    node::{depth_first_upstream, operator_parts, parents, store_owner, topic_readers, with_reachable, with_upstream},
 };
 
 /// Whether a join sees the updates of its table that the same input record causes.
@@ -31,14 +31,14 @@ struct Paths {
 }
 
 impl Paths {
-    fn of(nodes: &[Node], lookup: usize) -> Self {
+    fn of(nodes: &Nodes, lookup: usize) -> Self {
         let owners = nodes[lookup]
             .stores
             .iter()
             .filter_map(|store| store_owner(nodes, store));
         let writers = Vec::from_iter(owners.flat_map(|owner| operator_parts(nodes, owner)));
         let related = |own: &[usize], other: &[usize]| {
-            let causes = BTreeSet::from_iter(other.iter().flat_map(|n| with_upstream(nodes, *n)));
+            let causes = with_reachable(other.to_vec(), |n| parents(nodes, n));
             let in_task = depth_first_upstream(nodes, own.to_vec()).into_iter();
             BTreeSet::from_iter(in_task.filter(|n| !with_upstream(nodes, *n).is_disjoint(&causes)))
         };
@@ -71,32 +71,31 @@ impl Paths {
         was_in_order
     }
 
-    fn apply(&self, own: OwnUpdates, nodes: &mut [Node], order: &mut OrderPlan) -> bool {
+    fn apply(&self, own: OwnUpdates, nodes: &mut Nodes, order: &mut OrderPlan, lanes: &[Option<usize>]) -> bool {
         let mut was_in_order = own == OwnUpdates::Included || self.writers.iter().all(|n| !self.lookups.contains(n));
         for fork in self.lookups.intersection(&self.updates) {
             was_in_order &= self.arrange(own, &mut nodes[*fork].children, |child| Some(*child));
         }
         // Records of different source topics never have the same cause.
         let reader = |topic: &TopicRef| topic_readers(nodes, topic).find(|_| matches!(topic, TopicRef::Internal(_)));
-        for lane in &mut order.lanes {
-            was_in_order &= self.arrange(own, &mut lane.topics, reader);
+        for lane in BTreeSet::from_iter(self.lookups.iter().filter_map(|n| lanes[*n])) {
+            was_in_order &= self.arrange(own, &mut order.lanes[lane].topics, reader);
         }
         was_in_order
     }
 }
 
 /// Whether the records of a lookup can also cause updates of its table.
-pub(crate) fn has_own_updates(nodes: &[Node], lookup: usize) -> bool {
+pub(crate) fn has_own_updates(nodes: &Nodes, lookup: usize) -> bool {
     !Paths::of(nodes, lookup).lookups.is_empty()
 }
 
-pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan) {
+pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan, lanes: &[Option<usize>]) {
     let mut stated = Vec::new();
     for (name, own) in writer.own_updates.clone() {
         let Some(&lookup) = writer.by_name.get(&name) else {
             continue;
         };
-        let paths = Paths::of(&writer.nodes, lookup);
         match own {
             Some(_) if !writer.event_time.ordered => {
                 writer.invalid_argument(
@@ -104,16 +103,20 @@ pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan) {
                     "own_updates requires StreamsBuilder::exact() or EventTime::ordered()",
                 );
             }
-            Some(own) => stated.push((name, paths, own)),
+            Some(own) => stated.push((name, Paths::of(&writer.nodes, lookup), own)),
             None => {}
         }
     }
     // One join can disturb the order of another. Without a contradiction, each pass settles at least one.
-    for pass in 0..=stated.len() {
-        for (name, paths, own) in &stated {
-            if !paths.apply(*own, &mut writer.nodes, order) && pass == stated.len() {
-                writer.invalid_argument(name, IMPOSSIBLE);
-            }
+    let mut unsettled = Vec::new();
+    for _ in 0..=stated.len() {
+        let disturbed = (stated.iter()).filter(|(_, paths, own)| !paths.apply(*own, &mut writer.nodes, order, lanes));
+        unsettled = disturbed.collect();
+        if unsettled.is_empty() {
+            break;
         }
+    }
+    for (name, ..) in unsettled {
+        writer.invalid_argument(name, IMPOSSIBLE);
     }
 }

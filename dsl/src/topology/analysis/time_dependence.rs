@@ -73,7 +73,7 @@ struct Reachability<'a> {
 impl<'a> Reachability<'a> {
     fn new(data: &'a TopologyData) -> Self {
         let next = |n: usize| {
-            let reader = data.nodes[n].sink_topic().and_then(|topic| data.source_node_of(&topic));
+            let reader = data.nodes[n].sink_topic().and_then(|topic| data.source_node_of(topic));
             dependents(&data.nodes, n).into_iter().chain(reader).collect()
         };
         let edges: Vec<Vec<usize>> = (0..data.nodes.len()).map(next).collect();

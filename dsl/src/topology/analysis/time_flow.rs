@@ -9,10 +9,8 @@ use super::{
 };
 use crate::engine::{TaskContext, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 use crate::topology::{
-    StoreBuilder, TopicRef, TopologyData,
-    node::{
-        Node, clock_users, descendants, internal_sink, is_window_suppression, operator_parts, reachable_from, timing,
-    },
+    Nodes, StoreBuilder, TopicRef, TopologyData,
+    node::{clock_users, descendants, internal_sink, is_window_suppression, operator_parts, reachable_from, timing},
 };
 
 /// How event time passes through the nodes of a topology.
@@ -26,7 +24,7 @@ pub(crate) struct TimeFlow {
 }
 
 impl TimeFlow {
-    pub(super) fn new(nodes: &[Node], stores: &[StoreBuilder], flows: &[Flow]) -> Self {
+    pub(super) fn new(nodes: &Nodes, stores: &[StoreBuilder], flows: &[Flow]) -> Self {
         let flows = Vec::from_iter(flows.iter().map(|flow| flow.time.clone()));
         let deadline_stores = deadline_stores(nodes, stores);
         let (mut due_work_nodes, mut clock_nodes) = (BTreeSet::new(), BTreeSet::new());
@@ -72,11 +70,6 @@ impl TimeFlow {
     }
 }
 
-/// Returns the topics that a node reads or writes.
-fn topics(node: &Node) -> Vec<TopicRef> {
-    node.source_topics().into_iter().chain(node.sink_topic()).collect()
-}
-
 /// Returns the timed operators of a task in topology order. `hooks` has an entry for each node of the topology.
 pub(crate) fn timed_nodes(
     data: &TopologyData,
@@ -88,9 +81,9 @@ pub(crate) fn timed_nodes(
     let (nodes, time) = (&data.nodes, &data.analysis.time);
     let flows = &time.flows;
     let topic_indices = |endpoint_nodes: &mut dyn Iterator<Item = usize>, task_topics: &[TopicRef]| -> Vec<usize> {
-        let found = endpoint_nodes.flat_map(|n| topics(&nodes[n]));
+        let found = endpoint_nodes.flat_map(|n| &nodes[n].topics);
         found
-            .filter_map(|topic| task_topics.iter().position(|t| *t == topic))
+            .filter_map(|topic| task_topics.iter().position(|t| t == topic))
             .collect()
     };
     let timed = |(index, flow): (usize, &EventTimeFlow)| {

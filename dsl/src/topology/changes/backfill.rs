@@ -62,7 +62,7 @@ fn aggregation_stores(data: &TopologyData, sink: usize) -> Vec<String> {
     let Some(topic) = internal_sink(&data.nodes[sink]) else {
         return Vec::new();
     };
-    let readers = topic_readers(&data.nodes, &topic).flat_map(|source| &data.nodes[source].children);
+    let readers = topic_readers(&data.nodes, topic).flat_map(|source| &data.nodes[source].children);
     readers
         .filter_map(|n| Some(data.nodes[*n].stores.first()?.to_string()))
         .collect()

@@ -7,8 +7,8 @@
 //! between the source and the sink, that record is gone when the sink writes the key. The upstream sub-topologies then
 //! keep the input bytes in their stores and topics, as in earlier releases, and their keys are not migrated.
 use crate::topology::{
-    Subtopology, TopicKind, TopicRef, Topology,
-    node::{Node, ancestors, is_internal, owned_stores, parents, topic_readers},
+    Nodes, Subtopology, TopicKind, TopicRef, Topology,
+    node::{ancestors, is_internal, owned_stores, parents, topic_readers},
 };
 
 /// Returns the inputs of a sub-topology that earlier releases partitioned by input bytes.
@@ -28,7 +28,7 @@ fn key_preserving_sink(topology: &Topology, topic: &TopicRef) -> Option<usize> {
 }
 
 /// Whether a store or a repartition topic is upstream of the sink, so that it cannot read the source record.
-fn loses_source_record(nodes: &[Node], sink: usize) -> bool {
+fn loses_source_record(nodes: &Nodes, sink: usize) -> bool {
     let mut upstream = ancestors(nodes, sink).into_iter();
     upstream.any(|n| owned_stores(nodes, n).next().is_some() || nodes[n].source_topics().iter().any(is_internal))
 }

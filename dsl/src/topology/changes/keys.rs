@@ -5,10 +5,10 @@ use millstream_state::StoreSpec;
 
 use crate::serde::SerdeError;
 use crate::topology::{
-    KeyRoute, Subtopology, TopicRef, Topology,
+    KeyRoute, Nodes, Subtopology, TopicRef, Topology,
     analysis::routes::source_routes,
     keys::{Content, EmbeddedKey, KeyCodec, Merge},
-    node::{Node, depth_first_upstream, store_owner, store_users},
+    node::{depth_first_upstream, store_owner, store_users},
 };
 
 /// A store whose keys may have been written in another encoding.
@@ -101,7 +101,7 @@ pub fn held_key(topology: &Topology, store: &str) -> Option<EmbeddedKey> {
 }
 
 /// Returns the node that writes a store and its ancestors, depth first. The order determines which route a key uses.
-fn upstream_of(nodes: &[Node], store: &str) -> Vec<usize> {
+fn upstream_of(nodes: &Nodes, store: &str) -> Vec<usize> {
     depth_first_upstream(nodes, Vec::from_iter(store_owner(nodes, store)))
 }
 

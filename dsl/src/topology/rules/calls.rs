@@ -3,10 +3,9 @@ use std::sync::Arc;
 
 use super::Plan;
 use crate::topology::{
-    Hazard, Risk,
+    Hazard, Nodes, Risk,
     node::{
-        Node, async_settings, clock_users, descendants, internal_sink, parents_in_task, reachable, store_owner,
-        store_users,
+        async_settings, clock_users, descendants, internal_sink, parents_in_task, reachable, store_owner, store_users,
     },
     operator::CallOrdering,
 };
@@ -85,12 +84,12 @@ fn race(plan: &Plan<'_>, index: usize) -> Option<String> {
 }
 
 /// Whether records reach `target`, or another part of the same join or cogroup, without passing through `async_node`.
-fn is_bypassed(nodes: &[Node], async_node: usize, target: usize) -> bool {
+fn is_bypassed(nodes: &Nodes, async_node: usize, target: usize) -> bool {
     clock_users(nodes, target).any(|part| has_other_path(nodes, async_node, part))
 }
 
 /// Whether a source reaches `target` without passing `async_node`. Records that return to the task have passed their sender.
-fn has_other_path(nodes: &[Node], async_node: usize, target: usize) -> bool {
+fn has_other_path(nodes: &Nodes, async_node: usize, target: usize) -> bool {
     let parents = |n: usize| match n == async_node {
         true => Vec::new(),
         false => parents_in_task(nodes, n),

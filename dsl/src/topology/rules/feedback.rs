@@ -1,6 +1,10 @@
 //! Finds the inputs that depend on the topology's own results.
 use super::{Plan, stores::global_reader};
-use crate::topology::{Hazard, Risk, StoreBuilder, TopicRef, analysis::ordering::Conflict, node::is_internal};
+use crate::topology::{
+    Hazard, Risk, StoreBuilder, TopicRef,
+    analysis::ordering::Conflict,
+    node::{is_internal, topic_writers},
+};
 
 pub(super) fn unordered_store(Conflict { store, topics, feeder }: &Conflict) -> Hazard {
     let text = format!(
@@ -18,7 +22,7 @@ pub(super) fn unordered_store(Conflict { store, topics, feeder }: &Conflict) -> 
 pub(super) fn own_output(plan: &Plan<'_>, index: usize, topic: &TopicRef) -> Option<Hazard> {
     let (writer, nodes, name) = (plan.writer, plan.nodes, topic.name());
     let source = &nodes[index];
-    let is_written = nodes.iter().any(|node| node.sink_topic().as_ref() == Some(topic));
+    let is_written = topic_writers(nodes, topic).next().is_some();
     if !writer.event_time.ordered || is_internal(topic) || !is_written {
         return None;
     }

@@ -40,7 +40,7 @@ pub(super) fn skipped(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
     }
     let (first, remedy) = match own.is_sink() {
         true => (
-            topic_readers(nodes, &own.sink_topic()?).next()?,
+            topic_readers(nodes, own.sink_topic()?).next()?,
             "use repartition() instead of writing and reading a topic",
         ),
         false => (

@@ -12,19 +12,21 @@ mod time;
 pub(super) use outputs::refused_topics;
 
 use super::{
-    Hazard, OrderPlan, TopologyWriter,
+    Hazard, Nodes, OrderPlan, TopologyWriter,
     analysis::{flow::Flow, ordering::Conflict, time_flow::TimeFlow},
-    node::{Node, timing},
+    node::timing,
 };
 
 /// A topology whose nodes, stores and lanes are final.
 pub(crate) struct Plan<'a> {
     pub(super) writer: &'a TopologyWriter,
-    pub(super) nodes: &'a [Node],
+    pub(super) nodes: &'a Nodes,
     /// The flow into each node.
     pub(super) flows: &'a [Flow],
     pub(super) time: &'a TimeFlow,
     pub(super) order: &'a OrderPlan,
+    /// The lane of each source node.
+    pub(super) lanes: &'a [Option<usize>],
     pub(super) conflicts: &'a [Conflict],
 }
 

@@ -6,7 +6,7 @@ use crate::{
     engine::exact::RefusedTopic,
     topology::{
         Hazard, Risk, TopicKind, TopicRef,
-        node::{ancestors, async_settings, is_internal, same_topic, topics_read},
+        node::{ancestors, async_settings, is_internal, same_topic},
     },
 };
 
@@ -15,7 +15,8 @@ fn inputs(plan: &Plan<'_>, sink: usize) -> BTreeSet<Result<usize, usize>> {
     let sources = plan.flows[sink].inputs.iter().copied();
     let sources = sources.filter(|n| !plan.nodes[*n].topic_kind().is_some_and(TopicKind::is_round_trip));
     sources
-        .filter_map(|n| Some(plan.order.lane_of(&plan.nodes[n].source_topics().pop()?).ok_or(n)))
+        .filter(|n| !plan.nodes[*n].source_topics().is_empty())
+        .map(|n| plan.lanes[n].ok_or(n))
         .collect()
 }
 
@@ -50,8 +51,7 @@ pub(super) fn unordered(plan: &Plan<'_>, sink: usize) -> Option<Hazard> {
 fn overtaken(plan: &Plan<'_>, sink: usize, first: usize) -> Option<Hazard> {
     let (nodes, name) = (plan.nodes, &plan.nodes[sink].name);
     let calls = |sink: usize| (ancestors(nodes, sink).into_iter()).filter(|n| async_settings(&nodes[*n]).is_some());
-    let lane = |n: &usize| plan.order.lane_of(nodes[*n].source_topics().first()?);
-    let lanes = |sink: usize| BTreeSet::from_iter(plan.flows[sink].inputs.iter().map(lane));
+    let lanes = |sink: usize| BTreeSet::from_iter(plan.flows[sink].inputs.iter().map(|n| plan.lanes[*n]));
     let (risk, cause) = match plan.writer.event_time.exact {
         true if !calls(sink).eq(calls(first)) => (
             Risk::Reordering,
@@ -73,8 +73,8 @@ fn overtaken(plan: &Plan<'_>, sink: usize, first: usize) -> Option<Hazard> {
 pub(crate) fn refused_topics(plan: &Plan<'_>) -> Vec<RefusedTopic> {
     let (writer, nodes, mut refused) = (plan.writer, plan.nodes, Vec::new());
     for sink in (0..nodes.len()).filter(|n| nodes[*n].is_dynamic_sink()) {
-        let mut refuse = |topic: TopicRef, risk: Risk, cause: &str| {
-            if !is_internal(&topic) && !writer.accepted.contains(&risk) {
+        let mut refuse = |topic: &TopicRef, risk: Risk, cause: &str| {
+            if !is_internal(topic) && !writer.accepted.contains(&risk) {
                 let (name, topic) = (writer.name_with_location(sink), topic.name().clone());
                 let message = risk.offer(&format!("{name} has chosen the topic {topic}, which {cause}"));
                 refused.push(RefusedTopic {
@@ -84,7 +84,7 @@ pub(crate) fn refused_topics(plan: &Plan<'_>) -> Vec<RefusedTopic> {
                 });
             }
         };
-        for topic in topics_read(nodes, 0..nodes.len()) {
+        for topic in nodes.iter().flat_map(|node| node.source_topics()) {
             refuse(
                 topic,
                 Risk::Feedback,

@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use super::Plan;
 use crate::topology::{
     Hazard, Risk, TopicKind,
-    node::{clock_users, operator_parts, parents, reachable, same_topic, store_owner, timing},
+    node::{clock_users, operator_parts, parents, same_topic, store_owner, timing, with_reachable},
     operator::{Order, Span, Updates},
 };
 
@@ -16,7 +16,7 @@ pub(super) fn unordered_topics(plan: &Plan<'_>) -> Option<Hazard> {
     for (index, node) in plan.nodes.iter().enumerate() {
         if !plan.writer.event_time.ordered && node.topic_kind().is_some_and(|kind| !kind.is_round_trip()) {
             let operators = order_sensitive_after(plan, index);
-            let topic = node.source_topics().pop().filter(|_| !operators.is_empty());
+            let topic = node.source_topics().last().filter(|_| !operators.is_empty());
             topics.extend(topic.map(|topic| topic.name().to_string()));
             affected.extend(operators);
         }
@@ -86,20 +86,14 @@ fn race(plan: &Plan<'_>, responses: usize, observers: &BTreeSet<usize>) -> Optio
         owners.flat_map(|owner| operator_parts(nodes, owner))
     };
     let causes = |n: usize| parents(nodes, n).into_iter().chain(writers(n)).collect();
-    let relevant = BTreeSet::from_iter(
-        observers
-            .iter()
-            .flat_map(|n| reachable(*n, causes))
-            .chain(observers.clone()),
-    );
-    let lane = |n: usize| plan.order.lane_of(nodes[n].source_topics().first()?);
+    let relevant = with_reachable(Vec::from_iter(observers.iter().copied()), causes);
     let other_input = |own: usize| {
         let reached = relevant.iter().filter(|n| plan.flows[**n].inputs.contains(&own));
         let stores = BTreeSet::from_iter(reached.clone().flat_map(|n| nodes[*n].current_stores()));
         let users =
             (relevant.iter()).filter(|n| nodes[**n].current_stores().iter().any(|store| stores.contains(store)));
         let mut inputs = reached.chain(users).flat_map(|n| &plan.flows[*n].inputs);
-        Some((own, *inputs.find(|n| lane(**n) != lane(own))?))
+        Some((own, *inputs.find(|n| plan.lanes[**n] != plan.lanes[own])?))
     };
     let inputs = parents(nodes, responses)
         .into_iter()
@@ -112,7 +106,7 @@ fn race(plan: &Plan<'_>, responses: usize, observers: &BTreeSet<usize>) -> Optio
 /// Returns the order-sensitive operators that an internal topic affects. The nodes that share a clock count as one.
 fn order_sensitive_after(plan: &Plan<'_>, source: usize) -> BTreeSet<usize> {
     let affected = plan.reached_by(|flow| flow.repartitions.contains(&source));
-    let sensitive = affected.filter(|n| is_order_sensitive(plan, *n));
+    let sensitive = affected.filter(|n| !plan.nodes[*n].stores.is_empty() && is_order_sensitive(plan, *n));
     sensitive.filter_map(|n| clock_users(plan.nodes, n).next()).collect()
 }
 

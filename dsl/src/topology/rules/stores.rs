@@ -5,7 +5,7 @@ use millstream_state::StoreKind;
 
 use super::Plan;
 use crate::topology::{
-    Hazard, Risk, StoreBuilder, TopologyWriter,
+    Hazard, Nodes, Risk, StoreBuilder, TopologyWriter,
     analysis::{ordering::cache_observer, own_updates::has_own_updates},
     manifest::Kind,
     node::{Node, ancestors, store_owner, with_upstream},
@@ -121,7 +121,7 @@ impl TopologyWriter {
 }
 
 /// Returns a join with a global store, or else a custom processor, which can read it without declaring that.
-pub(super) fn global_reader<'a>(nodes: &'a [Node], store: &StoreBuilder) -> Option<&'a Node> {
+pub(super) fn global_reader<'a>(nodes: &'a Nodes, store: &StoreBuilder) -> Option<&'a Node> {
     let joins = |node: &&Node| node.operator.state == State::Global(store.spec.name.clone());
     let is_custom = |node: &&Node| node.operator.state == State::Custom;
     nodes.iter().find(joins).or_else(|| nodes.iter().find(is_custom))

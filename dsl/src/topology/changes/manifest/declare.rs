@@ -8,10 +8,10 @@ use millstream_state::StoreKind;
 
 use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
 use crate::topology::{
-    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
+    Nodes, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
     analysis::time_flow::TimeFlow,
     node::{
-        Node, ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, parents_in_task,
+        ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, parents_in_task,
         partitioning_topics, reachable, reachable_from, store_owner, store_users, topics_read,
     },
     operator::{Output, TopicKind},
@@ -113,13 +113,13 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
 
 /// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input from the repartition topics
 /// among `upstream`. Returns `None` if the node has no clock, or there is no such topic.
-fn hold_ms(time: &TimeFlow, nodes: &[Node], index: usize, upstream: Vec<usize>) -> Option<i64> {
+fn hold_ms(time: &TimeFlow, nodes: &Nodes, index: usize, upstream: Vec<usize>) -> Option<i64> {
     let is_repartitioned = |n: &usize| nodes[*n].source_topics().iter().any(is_internal);
     let holds = upstream.into_iter().filter(is_repartitioned).map(|n| time.lag_ms(n));
     holds.max().filter(|_| time.has_clock(index))
 }
 
-fn delays_own_task(time: &TimeFlow, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
+fn delays_own_task(time: &TimeFlow, nodes: &Nodes, index: usize, store: &StoreBuilder) -> bool {
     let downstream_of = |n: usize| descendants(nodes, n).into_iter();
     let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && time.windows(*n).contains(&index);
     let holds = |n: &usize| nodes[*n].holds_results();
@@ -129,7 +129,7 @@ fn delays_own_task(time: &TimeFlow, nodes: &[Node], index: usize, store: &StoreB
     delaying_nodes.flat_map(downstream_of).any(|n| time.has_clock(n))
 }
 
-fn delays_other_tasks(time: &TimeFlow, nodes: &[Node], subtopology: &Subtopology, index: usize) -> bool {
+fn delays_other_tasks(time: &TimeFlow, nodes: &Nodes, subtopology: &Subtopology, index: usize) -> bool {
     let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
         .into_iter()
         .partition(|n| subtopology.nodes.contains(n));
