@@ -5,7 +5,7 @@ use super::{BuildError, Builder, Topology, TopologyWriter, Violation, analysis::
 pub(crate) struct Attempt {
     pub(super) writer: TopologyWriter,
     pub(super) faults: Faults,
-    /// `None` if the graph is incomplete.
+    /// `None` if the graph is not the one that the user has defined.
     checked: Option<Checked>,
 }
 

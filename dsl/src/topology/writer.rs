@@ -46,6 +46,8 @@ pub(crate) struct TopologyWriter {
     pub(crate) violations: Vec<Violation>,
     /// Whether a violation has left out a node, an edge or a store.
     pub(super) is_incomplete: bool,
+    /// Whether two stores have one name, so that the users of both are connected to the first.
+    pub(super) has_ambiguous_store: bool,
     /// Where the user defined the logical node that is being written.
     pub(super) site: Option<CallSite>,
     /// Where the user defined each operator, store and source topic.
@@ -244,7 +246,8 @@ impl TopologyWriter {
         let known = self.all_stores().find(|s| s.spec.name == name);
         match known {
             Some(known) if !known.is_same_definition(&store) => {
-                self.reject_part(&name, "there is already another store of this name");
+                self.has_ambiguous_store = true;
+                self.violation(&name, "there is already another store of this name");
             }
             Some(_) => {}
             None => {
@@ -427,7 +430,11 @@ impl TopologyWriter {
             // The rules would only report the consequences.
             return Attempt::new(self, None);
         }
-        self.add_emitted_stores();
+        // A duplicate among the stores that are added below does not prevent the rules.
+        let is_unambiguous = !self.has_ambiguous_store;
+        if is_unambiguous {
+            self.add_emitted_stores();
+        }
         self.add_time_indexes();
         self.check_copartitions();
         self.check_requests();
@@ -440,8 +447,9 @@ impl TopologyWriter {
         if self.violations.is_empty() && !has_rejected_calls && self.nodes.iter().all(|n| n.topic_kind().is_none()) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
         }
-        let checked = Checked::new(&mut self, flows);
-        Attempt::new(self, Some(checked))
+        // The rules would report races between operators that only seem to share a store.
+        let checked = is_unambiguous.then(|| Checked::new(&mut self, flows));
+        Attempt::new(self, checked)
     }
 }
 
