@@ -93,6 +93,12 @@ impl Task {
         (self.inputs.ordered()).map_or_else(OrderProgress::default, |(order, inputs)| order.take_progress(inputs))
     }
 
+    /// Returns the number of records since the last call that were later than `max_delay` or `sort_within` allow.
+    #[inline]
+    pub fn take_late_records(&mut self) -> u64 {
+        (self.inputs.ordered()).map_or(0, |(order, inputs)| order.take_late_records(inputs))
+    }
+
     /// Returns whether a promise can rise that other tasks may wait for. `seen_ms` is the instance's highest time.
     pub fn has_awaited_promise(&self, seen_ms: i64) -> bool {
         (self.inputs.order()).is_some_and(|order| order.has_awaited_promise(&self.ops.graph, seen_ms))

@@ -9,7 +9,6 @@ use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
     error::Result,
-    metrics::counters::add,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
     task::order::version::Step,
 };
@@ -75,7 +74,6 @@ impl TaskExecutor {
                 shared.observe_time(seen, now.wall_ms);
             }
             publishes |= progress.newly_seen_ms.is_some();
-            add(&self.cx.metrics.records_out_of_order, progress.late_records);
             work.has_awaited_markers |= horizon.has_short_delay && task.has_awaited_promise(shared.max_seen_ms());
             if markers_are_due && task.send_markers()? {
                 self.markers_sent_at = now.elapsed;

@@ -45,8 +45,6 @@ pub struct OrderProgress {
     pub newly_seen_ms: Option<i64>,
     /// The highest time that upstream tasks are known to have seen.
     pub announced_ms: Option<i64>,
-    /// The number of records that were written more than `max_delay` late.
-    pub late_records: u64,
 }
 
 impl TaskOrder {
@@ -139,20 +137,22 @@ impl TaskOrder {
     }
 
     pub(crate) fn take_progress(&mut self, inputs: &mut [Input]) -> OrderProgress {
-        let mut progress = OrderProgress {
-            newly_seen_ms: self.newly_seen(inputs),
-            ..OrderProgress::default()
+        let announced_ms = |input: &Input| match &input.order {
+            InputOrder::Merge(merge) => Some(merge.announced_ms),
+            _ => None,
         };
-        for input in &mut *inputs {
-            match &mut input.order {
-                InputOrder::Unordered => {}
-                InputOrder::Source(source) => {
-                    progress.late_records += std::mem::take(&mut source.unreported_late_records)
-                }
-                InputOrder::Merge(merge) => progress.announced_ms = progress.announced_ms.max(Some(merge.announced_ms)),
-            }
+        OrderProgress {
+            newly_seen_ms: self.newly_seen(inputs),
+            announced_ms: inputs.iter().filter_map(announced_ms).max(),
         }
-        progress
+    }
+
+    pub(crate) fn take_late_records(&self, inputs: &mut [Input]) -> u64 {
+        let take = |input: &mut Input| match &mut input.order {
+            InputOrder::Source(source) => std::mem::take(&mut source.unreported_late_records),
+            _ => 0,
+        };
+        inputs.iter_mut().map(take).sum()
     }
 
     pub(crate) fn has_awaited_promise(&self, graph: &TaskGraph, seen_ms: i64) -> bool {
