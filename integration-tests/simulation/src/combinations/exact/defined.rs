@@ -98,7 +98,7 @@ fn keeps_last_update(op: Op) -> bool {
         Op::Async { calls, .. } => calls != Calls::Stateful,
         Op::GlobalJoin { versioned, inner } => !versioned && !inner,
         Op::Regroup { .. } => false,
-        Op::ToStream | Op::Tap(Tap::To) | Op::Repartition { .. } | Op::Punctuate { .. } => true,
+        Op::ToStream | Op::Tap(Tap::To | Tap::Peek) | Op::Repartition { .. } | Op::Punctuate { .. } => true,
         _ => converges(op),
     }
 }
