@@ -19,6 +19,8 @@ mod cookbook {}
 mod async_calls {}
 #[doc = include_str!("../docs/requests.md")]
 mod requests {}
+#[doc = include_str!("../docs/internal-topics.md")]
+mod internal_topics {}
 #[doc = include_str!("../docs/keys.md")]
 mod keys {}
 #[doc = include_str!("../docs/versions.md")]

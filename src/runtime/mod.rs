@@ -15,6 +15,7 @@ pub(crate) mod restore;
 pub(crate) mod shared;
 pub(crate) mod startup;
 pub(crate) mod stream;
+pub(crate) mod topics;
 pub(crate) mod versions;
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};

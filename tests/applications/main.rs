@@ -53,6 +53,7 @@ mod queries;
 mod query_completeness;
 mod query_failover;
 mod refused_records;
+mod rented_clusters;
 mod replay;
 mod rolling;
 mod rolling_options;

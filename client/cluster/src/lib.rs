@@ -353,6 +353,13 @@ pub trait Consumer: Send {
         let _ = partition;
         None
     }
+    /// Returns the first offset since the last `assign` or `seek` at which compaction has removed a record. It is known
+    /// before any later record is returned. A consumer that cannot tell returns 0, which is the default.
+    #[doc(hidden)]
+    fn first_gap(&self, partition: &TopicPartition) -> Option<i64> {
+        let _ = partition;
+        Some(0)
+    }
     /// Returns the leader epoch of the batch just below `position`. Returns `None` unless the consumer has read or
     /// validated that batch since the last `assign` or `seek` of the partition.
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {

@@ -26,8 +26,9 @@ impl Admin for MemoryAdmin {
 
     fn topic_setting(&mut self, topics: &[String], name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
         self.request(|broker| {
-            // With these defaults of Apache Kafka, an application relies on `LogAppendTime` as it would there.
+            // With these defaults of Apache Kafka, an application checks its topics and relies on `LogAppendTime` as there.
             let default = match name {
+                "cleanup.policy" => Some("delete"),
                 "compression.type" => Some("producer"),
                 "index.interval.bytes" => Some("4096"),
                 _ => None,

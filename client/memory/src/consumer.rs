@@ -26,6 +26,7 @@ struct Position {
     /// Where the log ended at the last read.
     log_end: Option<i64>,
     high_watermark: Option<i64>,
+    first_gap: Option<i64>,
     log_identity: LogIdentity,
 }
 
@@ -46,6 +47,7 @@ impl Position {
             reported_end: None,
             log_end: None,
             high_watermark: None,
+            first_gap: None,
             log_identity: LogIdentity::default(),
         }
     }
@@ -94,6 +96,7 @@ impl Position {
             error.at(key.clone())
         })?;
         identity.truncations = Some(log.truncations().len());
+        self.first_gap = self.first_gap.or(read.first_gap);
         self.high_watermark = Some(log.end_offset(Isolation::ReadUncommitted));
         Ok(read)
     }
@@ -217,6 +220,10 @@ impl Consumer for MemoryConsumer {
 
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
         self.assigned.get(partition)?.log_identity.truncated_at
+    }
+
+    fn first_gap(&self, partition: &TopicPartition) -> Option<i64> {
+        self.assigned.get(partition)?.first_gap
     }
 
     /// Returns the number of truncations. In this cluster, only a truncation begins a new leader epoch.

@@ -58,6 +58,8 @@ pub(crate) struct ReadResult {
     /// Whether `position` is the end of the log for this isolation level.
     pub(crate) at_end: bool,
     pub(crate) end: i64,
+    /// Where compaction has first removed a record that would have been read. Within a batch, its first offset.
+    pub(crate) first_gap: Option<i64>,
 }
 
 impl PartitionLog {
@@ -169,12 +171,15 @@ impl PartitionLog {
         let end = self.end_offset(isolation);
         let mut records = FetchedBatch::default();
         let mut next = position;
-        let mut remaining_records = max_records;
+        let (mut remaining_records, mut first_gap) = (max_records, None);
         let from = self.entries.partition_point(|e| e.last_offset < position);
         for entry in self.entries.range(from..) {
             if entry.base_offset >= end || remaining_records == 0 {
                 break;
             }
+            let is_whole = entry.kind == EntryKind::Marker
+                || entry.last_offset + 1 - entry.base_offset == entry.batch.len() as i64;
+            first_gap = first_gap.or((entry.base_offset > next || !is_whole).then_some(next));
             let hidden = entry.kind == EntryKind::Marker
                 || (entry.kind == EntryKind::Aborted && isolation == Isolation::ReadCommitted);
             if hidden {
@@ -192,6 +197,7 @@ impl PartitionLog {
         }
         if remaining_records > 0 {
             // No visible records are left, so skip any gap that compaction left before the end.
+            first_gap = first_gap.or((next < end).then_some(next));
             next = next.max(end);
         }
         Ok(ReadResult {
@@ -199,6 +205,7 @@ impl PartitionLog {
             end,
             records,
             position: next,
+            first_gap,
         })
     }
 

@@ -65,7 +65,10 @@ impl NodeSpec {
         let log = open_log(&self.log())?;
         let log_too = log.try_clone().context(|| "opening the broker's log".to_owned())?;
         let mut java = Command::new("java");
-        java.args(options)
+        java.arg("-cp")
+            .arg(format!("{}/*", self.libs.display()))
+            // These come later, so that they can replace the class path.
+            .args(options)
             .arg(format!(
                 "-Dlog4j2.configurationFile={}",
                 self.dir.join("log4j2.properties").display()
@@ -73,8 +76,6 @@ impl NodeSpec {
             // For versions that do not log through log4j 2.
             .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
             .arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS")
-            .arg("-cp")
-            .arg(format!("{}/*", self.libs.display()))
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(log_too);

@@ -29,6 +29,10 @@ pub fn consumer_reports_log_offsets_and_topic_id(cluster: &dyn Cluster, names: &
     consumer.assign(&partition, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
     assert_eq!(consumer.end(&partition), Some(3));
+    assert!(
+        matches!(consumer.first_gap(&partition), None | Some(0)),
+        "deleted records leave no gap"
+    );
     assert_eq!(with_retries("bounds", || consumer.bounds(&partition))?, Some((1, 3)));
     let id = consumer.topic_id(&partition).ok_or("no topic ID")?;
     assert_eq!(admin.topic_ids(&[names.topic("t")], LIMIT)?, [Some(id)]);

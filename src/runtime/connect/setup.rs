@@ -21,7 +21,6 @@ use crate::{
     runtime::{
         REQUEST_TIMEOUT,
         io::{
-            positions::create_positions_topic,
             retry::{AttemptResult, Failure},
             wake::ThreadWaker,
         },
@@ -29,6 +28,7 @@ use crate::{
             connectors::{Connectors, Endpoint, SinkPlan, SourcePlan},
             topology::repartition_topics,
         },
+        topics::{self, Topic},
     },
 };
 
@@ -211,9 +211,8 @@ impl ConnectorSetup {
 
     /// Returns the topics that the sources write and the sinks read.
     pub(crate) fn topics(&self) -> Vec<String> {
-        let dead_letters = self.sources.iter().filter_map(|s| s.options.dead_letter_topic.clone());
-        let topics = self.endpoints().map(|endpoint| endpoint.topic.clone());
-        Vec::from_iter(BTreeSet::from_iter(topics.chain(dead_letters)))
+        let topics = self.source_outputs().chain(self.sink_inputs().map(|(_, topic)| topic));
+        Vec::from_iter(BTreeSet::from_iter(topics.map(str::to_owned)))
     }
 
     /// Returns the group of each sink, with the group that it has in another application.
@@ -229,6 +228,20 @@ impl ConnectorSetup {
         for sink in &mut self.sinks {
             sink.group = format!("{service}-sink-{}", sink.endpoint.name);
         }
+    }
+
+    /// Returns the group and the topic of each sink.
+    pub(crate) fn sink_inputs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.sinks.iter().map(|sink| (&*sink.group, &*sink.endpoint.topic))
+    }
+
+    /// Returns the topics that the sources write.
+    pub(crate) fn source_outputs(&self) -> impl Iterator<Item = &str> {
+        let dead_letters = self
+            .sources
+            .iter()
+            .filter_map(|s| s.options.dead_letter_topic.as_deref());
+        self.source_endpoints().map(|source| &*source.topic).chain(dead_letters)
     }
 
     pub(crate) fn source_endpoints(&self) -> impl Iterator<Item = &Endpoint> {
@@ -257,7 +270,7 @@ impl ConnectorSetup {
         if self.has_sources() {
             let counts = BTreeMap::from_iter(admin.partition_counts(&self.topics(), REQUEST_TIMEOUT)?);
             self.missing_partitions(&counts).next().map_or(Ok(()), Err)?;
-            create_positions_topic(admin, &self.config)?;
+            topics::create(admin, &[Topic::positions(&self.config, &self.config.application_id)])?;
         }
         Ok(())
     }

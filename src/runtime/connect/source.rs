@@ -207,6 +207,9 @@ impl SourceWorker {
             (None, _) => {}
         };
         positions.poll_with(&*b.cluster, cx.admin.as_mut(), Isolation::ReadUncommitted, visit)?;
+        if let (None, Some((partition, retained))) = (&positions.last, &positions.retained) {
+            b.completeness.check_read(cx.admin.as_mut(), (partition, retained), 0)?;
+        }
         let last = positions
             .last
             .as_ref()

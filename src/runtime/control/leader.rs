@@ -27,7 +27,12 @@ use crate::{
         layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
     },
     error::Error,
-    runtime::{Next, REQUEST_TIMEOUT, restore::source_tables::source_changelogs, shared::blueprint::Blueprint},
+    runtime::{
+        Next, REQUEST_TIMEOUT,
+        restore::source_tables::source_changelogs,
+        shared::blueprint::Blueprint,
+        topics::{self, Topic},
+    },
 };
 
 /// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and an
@@ -38,18 +43,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const DEGRADED_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which failed topic creation is retried.
 const CREATE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// INVALID_CONFIG and POLICY_VIOLATION, which reject a topic's settings.
-const REJECTED_SETTINGS: [i32; 2] = [40, 44];
 /// TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
 const AUTHORIZATION_ERRORS: [i32; 2] = [29, 31];
-/// Name prefixes of the topic configs that every managed cluster allows. If a cluster rejects another config, such as
-/// `segment.bytes`, the topic is created with only these. The others only save space or time.
-const ESSENTIAL_SETTINGS: [&str; 4] = [
-    "cleanup.policy",
-    "retention.",
-    "message.timestamp.",
-    "max.message.bytes",
-];
 
 /// The encoded assignment of each member ID.
 pub(super) type Assignments = Vec<(String, Vec<u8>)>;
@@ -334,23 +329,21 @@ impl GroupLeader {
 
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
     fn create_internal_topics(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
-        let admin = self.admin.as_mut();
-        let mut created = admin.create_topics(missing, REQUEST_TIMEOUT);
-        if let Err(rejected) = &created
-            && REJECTED_SETTINGS.contains(&rejected.code)
-        {
-            tracing::warn!(error = %rejected, "the cluster rejected the settings of an internal topic; creating it without the optional ones");
-            created = admin.create_topics(
-                &missing.iter().map(with_essential_settings).collect::<Vec<_>>(),
-                REQUEST_TIMEOUT,
-            );
-        }
+        let mut wanted = Topic::of_topology(
+            &self.blueprint.description,
+            self.blueprint.topology.event_time().is_exact(),
+        );
+        wanted.retain_mut(|topic| {
+            let found = missing.iter().find(|info| info.name == *topic.name());
+            found.map(|info| topic.info.partitions = info.partitions).is_some()
+        });
+        let created = topics::create(self.admin.as_mut(), &wanted);
         let names = || {
             let names: Vec<&str> = missing.iter().map(|topic| topic.name.as_str()).collect();
             names.join(", ")
         };
         match created {
-            Ok(()) => {
+            Ok(_) => {
                 tracing::info!(topics = names(), "internal topics created");
                 Ok(None)
             }
@@ -487,14 +480,6 @@ impl GroupLeader {
             self.respond(FromLeader::TopicsChanged { member });
         }
     }
-}
-
-fn with_essential_settings(topic: &TopicInfo) -> TopicInfo {
-    let mut topic = topic.clone();
-    topic
-        .configs
-        .retain(|(name, _)| ESSENTIAL_SETTINGS.iter().any(|prefix| name.starts_with(prefix)));
-    topic
 }
 
 fn empty_assignments(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignments, ClusterError> {

@@ -14,14 +14,14 @@ use super::{
     wake::ThreadWaker,
 };
 use crate::{
-    cluster::{
-        self, Admin, Cluster, ErrorClass, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
-        codes::TOPIC_ALREADY_EXISTS,
-    },
+    cluster::{self, Admin, Cluster, ErrorClass, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, Step},
     config::StreamsConfig,
     dsl::topology::manifest::{self, Manifest, Unreadable},
     error::{Error, ErrorKind},
-    runtime::REQUEST_TIMEOUT,
+    runtime::{
+        REQUEST_TIMEOUT,
+        topics::{self, Topic},
+    },
 };
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -216,7 +216,7 @@ impl ManifestWriter {
         let producer = match &mut self.producer {
             Some(producer) => producer,
             none => {
-                create(admin, topic, &self.config)?;
+                topics::create(admin, &[Topic::manifest(&self.config)])?;
                 let client_id = format!("{}-start", self.config.application_id);
                 let config = ProducerConfig::new(&client_id, None, self.config.transaction_timeout);
                 none.insert(self.cluster.producer(&config, Arc::new(ThreadWaker::default()))?)
@@ -241,25 +241,4 @@ fn is_temporary(error: &cluster::ClusterError) -> bool {
         matches!(error.class, ErrorClass::Fatal | ErrorClass::Refused) || AUTHORIZATION_ERRORS.contains(&error.code);
     // The metadata of a new topic takes time to reach all brokers.
     error.is_unknown_topic() || !is_final
-}
-
-fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster::Result<()> {
-    let replication_factor = config.replication_factor.unwrap_or(-1);
-    let topic = TopicInfo::new(name, 1, replication_factor, &[("cleanup.policy", "compact")]);
-    create_topic(admin, topic)
-}
-
-/// Creates a topic unless it exists.
-pub(in crate::runtime) fn create_topic(admin: &mut dyn Admin, topic: TopicInfo) -> cluster::Result<()> {
-    // An administrator may have created the topic for a principal that lacks the CREATE ACL.
-    if !admin
-        .partition_counts(std::slice::from_ref(&topic.name), REQUEST_TIMEOUT)?
-        .is_empty()
-    {
-        return Ok(());
-    }
-    match admin.create_topics(&[topic], REQUEST_TIMEOUT) {
-        Err(error) if error.code == TOPIC_ALREADY_EXISTS => Ok(()),
-        created => created,
-    }
 }

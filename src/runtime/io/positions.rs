@@ -1,28 +1,16 @@
 //! Reads the *position* (the stored progress) of one source from the application's compacted positions topic.
 
+use std::ops::Range;
+
 use super::{
-    manifests::create_topic,
     retry::{AttemptResult, Failure, retry_if_missing},
     scan::Scan,
 };
 use crate::{
-    cluster::{self, Admin, Cluster, Isolation, TopicInfo},
-    config::StreamsConfig,
+    cluster::{Admin, Cluster, Isolation, TopicPartition},
     dsl::topology::HistoryPlan,
     runtime::REQUEST_TIMEOUT,
 };
-
-pub(in crate::runtime) fn create_positions_topic(admin: &mut dyn Admin, config: &StreamsConfig) -> cluster::Result<()> {
-    // Keep segments small, because a new owner reads the whole topic, and only closed segments are compacted.
-    let configs = [
-        ("cleanup.policy", "compact"),
-        ("segment.bytes", "52428800"),
-        ("segment.ms", "3600000"),
-    ];
-    let name = HistoryPlan::positions_topic(&config.application_id);
-    let topic = TopicInfo::new(&name, 1, config.replication_factor.unwrap_or(-1), &configs);
-    create_topic(admin, topic)
-}
 
 pub(in crate::runtime) struct PositionReader {
     application_id: String,
@@ -31,6 +19,8 @@ pub(in crate::runtime) struct PositionReader {
     /// The scan in progress, and the offset at which it ends.
     scan: Option<(Scan, i64)>,
     next: i64,
+    /// The partition, and its offsets at the start of the last scan.
+    pub(in crate::runtime) retained: Option<(TopicPartition, Range<i64>)>,
     /// The last position that has been read, with its offset.
     pub(in crate::runtime) last: Option<(i64, Vec<u8>)>,
 }
@@ -42,6 +32,7 @@ impl PositionReader {
             source: source.to_owned(),
             scan: None,
             next: 0,
+            retained: None,
             last: None,
         }
     }
@@ -82,6 +73,7 @@ impl PositionReader {
                 };
                 let bounds = admin.offsets(std::slice::from_ref(&partition), end, REQUEST_TIMEOUT);
                 let (first, end) = bounds.map_err(retry_if_missing)?.first().copied().unwrap_or_default();
+                self.retained = Some((partition.clone(), first..end));
                 let ranges = vec![(partition, first.max(self.next)..end)];
                 (Scan::new(cluster, &self.application_id, ranges)?, end)
             }

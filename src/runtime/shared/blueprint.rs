@@ -17,7 +17,7 @@ use crate::{
     error::{Error, Result},
     hosting::{owners::PartitionOwners, views::Views},
     metrics::counters::Metrics,
-    runtime::io::manifests::UnrecordedManifest,
+    runtime::{io::manifests::UnrecordedManifest, topics::Completeness},
     state::StateEngine,
     task::{KnownCounts, Output},
 };
@@ -38,6 +38,7 @@ pub(crate) struct Blueprint {
     pub(crate) compact_offsets: bool,
     /// See `Manifest::whole_since`.
     pub(crate) whole_since: BTreeMap<String, i64>,
+    pub(crate) completeness: Arc<Completeness>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) engine: StateEngine,
@@ -91,6 +92,6 @@ impl Blueprint {
     ) -> Result<Box<dyn Consumer>> {
         let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
         consumer.report_failures_to(self.metrics.registry.read_failures.clone());
-        Ok(consumer)
+        Ok((self.completeness).check_gaps_of(consumer, &*self.cluster, &config.client_id)?)
     }
 }

@@ -5,7 +5,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Admin, Waker},
+    cluster::{Admin, Isolation, TopicPartition, Waker},
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
@@ -108,10 +108,15 @@ pub(in crate::runtime) fn require_no_role(admin: &mut dyn Admin, id: &str) -> Re
         Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) => None,
         found => found.map_err(retry_if_transient)?.pop(),
     };
-    found.map_or(Ok(()), |(topic, _)| {
-        let message = format!(
-            "the topic {topic} makes {id} a version of a service, which needs journal() and whose state does not move"
-        );
-        Err(Error::new(ErrorKind::TopologyChanged, message).advised("see docs/versions.md"))
-    })
+    let Some((topic, _)) = found else { return Ok(()) };
+    // An administrator may have created the topic ahead of the deployment that needs it.
+    let partition = TopicPartition::new(topic.as_str(), 0);
+    let bounds = admin.offsets(&[partition], Isolation::ReadUncommitted, REQUEST_TIMEOUT);
+    if bounds.map_err(retry_if_transient)?.iter().all(|(_, end)| *end == 0) {
+        return Ok(());
+    }
+    let message = format!(
+        "the topic {topic} makes {id} a version of a service, which needs journal() and whose state does not move"
+    );
+    Err(Error::new(ErrorKind::TopologyChanged, message).advised("see docs/versions.md"))
 }

@@ -11,7 +11,11 @@ use super::{
     session::{Offsets, Session, commit},
 };
 use crate::{
-    cluster::{self, Admin, Cluster, GroupDescription, Isolation, OffsetToCommit, codes::UNSUPPORTED_VERSION},
+    cluster::{
+        self, Admin, Cluster, GroupDescription, Isolation, OffsetToCommit,
+        codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
+    },
+    dsl::topology::manifest::Exposure,
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
@@ -21,6 +25,7 @@ use crate::{
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},
         },
         shared::topology::backup_group,
+        topics::{self, Topic, is_refusal},
     },
     task::MovePhase,
 };
@@ -33,6 +38,8 @@ pub(super) struct Recorded {
     pub(super) generation: u64,
     pub(super) reads_compact_offsets: bool,
     pub(super) whole_since: BTreeMap<String, i64>,
+    /// The harmful settings that the internal topics still have.
+    pub(super) unrepaired: Vec<Exposure>,
 }
 
 pub(super) async fn apply(
@@ -48,12 +55,15 @@ pub(super) async fn apply(
         generation: plan.generation,
         reads_compact_offsets: plan.reads_compact_offsets,
         whole_since: plan.whole_since.clone(),
+        unrepaired: Vec::new(),
     };
     for action in &plan.actions {
         if let Some(sentence) = action.describe() {
             tracing::info!(group, "start-up will {sentence}");
         }
         match action {
+            Action::CreateTopics(topics) => recorded.unrepaired.extend(create_topics(session.admin, topics)?),
+            Action::RepairTopics { topics, .. } => recorded.unrepaired.extend(topics::repair(session.admin, topics)?),
             Action::CreateConnectorTopics => {
                 let created = timer.repeat(|now| connectors.create_topics(session.admin, now));
                 created.await.map_err(Failure::Fatal)?;
@@ -99,6 +109,17 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
     match is_unchanged {
         true => Ok(()),
         false => Err(Error::new(ErrorKind::Retry, message).into()),
+    }
+}
+
+/// The group tries again and reports most failures, but a broker that creates a topic makes no concession to a policy.
+fn create_topics(admin: &mut dyn Admin, topics: &[Topic]) -> AttemptResult<Vec<Exposure>> {
+    match topics::create(admin, topics) {
+        Err(error) if !is_refusal(&error) && error.code != THROTTLING_QUOTA_EXCEEDED => {
+            tracing::debug!(%error, "could not create the internal topics before joining the group");
+            Ok(Vec::new())
+        }
+        created => Ok(created?),
     }
 }
 

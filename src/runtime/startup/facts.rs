@@ -13,7 +13,7 @@ use crate::{
     cluster::{GroupDescription, OffsetToCommit, TopicPartition},
     dsl::engine::Topology,
     error::{Error, Result},
-    runtime::io::manifests::StoredManifest,
+    runtime::{io::manifests::StoredManifest, topics::SettingsByTopic},
     task::CommittedMetadata,
 };
 
@@ -28,6 +28,7 @@ pub(super) enum Unknown {
     Bounds(Vec<String>),
     CleanupPolicy(String),
     UnsuitableSettings,
+    Settings(Vec<String>),
     Count(Counted),
     Placement,
     KeySamples,
@@ -141,6 +142,8 @@ pub(super) struct Facts {
     pub(super) only_compacts: BTreeMap<String, bool>,
     /// A sentence for each topic setting that breaks requests or a versioned global table.
     pub(super) unsuitable_settings: Option<Vec<String>>,
+    /// The settings of the internal topics, and when they were read.
+    pub(super) settings: Option<(SettingsByTopic, i64)>,
     pub(super) counted: BTreeMap<Counted, usize>,
     pub(super) placement: Option<Placement>,
     pub(super) key_samples: Option<KeySamples>,

@@ -30,6 +30,7 @@ pub use plan::DeploymentPlan;
 use plan::{Context, Plan};
 use session::{Session, client_id};
 use steps::Timer;
+use version::Registration;
 
 pub(crate) use super::io::steps;
 use super::{
@@ -45,8 +46,10 @@ use super::{
         source_counts::SourceCounts,
         state_machine::StateMachine,
     },
+    topics::Completeness,
 };
 use crate::{
+    clock::millis,
     cluster::{Admin, Cluster, GroupClient, NoopWaker},
     config::StreamsConfig,
     dsl::{
@@ -54,7 +57,7 @@ use crate::{
             Topology,
             calls::{CallRuntime, Spawn},
         },
-        topology::changes::manifest_of,
+        topology::{changes::manifest_of, manifest::Exposure},
     },
     error::{Error, ErrorKind, Result},
     metrics::counters::Metrics,
@@ -87,7 +90,9 @@ impl Startup {
         let mut choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;
         let (config, (plan, recorded)) = loop {
             let config = choice.configure(&self.config, !patterns.is_empty())?;
-            let deployed = self.deploy(&mut Session::new(timer, &*cluster, admin, &config)?).await;
+            let deployed = self
+                .deploy(&mut Session::new(timer, &*cluster, admin, &config)?, version.as_ref())
+                .await;
             // Choose again: streams groups may have been enabled meanwhile, or another instance may have created the group.
             match ProtocolChoice::new(timer, &*cluster, &self.config, Duration::ZERO).await {
                 Ok(later) if later.protocol != choice.protocol => choice = later,
@@ -101,6 +106,7 @@ impl Startup {
         }
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
+            completeness: Arc::new(self.completeness(timer, &plan, recorded.unrepaired, version.as_ref())),
             state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),
             config,
             // Kafka Streams must be able to continue from the offsets of an unordered topology.
@@ -129,13 +135,34 @@ impl Startup {
         })
     }
 
+    fn completeness(
+        &self,
+        timer: &Timer,
+        plan: &Plan,
+        unrepaired: Vec<Exposure>,
+        version: Option<&Registration>,
+    ) -> Completeness {
+        let (clock, began, began_ms) = (self.clock.clone(), self.clock.now(), timer.now().wall_ms);
+        let (mut topics, mut exposures) = (plan.topics.clone(), unrepaired);
+        exposures.extend(plan.exposures.iter().map(|exposure| Exposure {
+            ended_ms: exposure.ended_ms.or(Some(began_ms)),
+            ..exposure.clone()
+        }));
+        if let Some(Registration { followed, .. }) = version {
+            topics.extend_from_slice(&followed.topics);
+            exposures.extend_from_slice(&followed.exposures);
+        }
+        let wall_ms = move || began_ms + millis(clock.now().saturating_sub(began));
+        Completeness::new(&self.config, topics, exposures, wall_ms)
+    }
+
     /// Returns what `run` would do, and writes nothing.
     pub(crate) async fn dry_run(mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<DeploymentPlan> {
         self.config.move_dry_run = false;
         let (patterns, _) = self.check_setup(timer, admin).await?;
-        let verdict = match self.inspect_version(timer, admin).await {
-            Ok(_) => self.move_state(timer, admin, true).await,
-            Err(error) => Err(error),
+        let (version, verdict) = match self.inspect_version(timer, admin).await {
+            Ok(version) => (version, self.move_state(timer, admin, true).await),
+            Err(error) => (None, Err(error)),
         };
         let state_move = match verdict {
             Err(error) if error.kind() != ErrorKind::TopologyChanged => return Err(error),
@@ -146,8 +173,10 @@ impl Startup {
         let config = choice.configure(&self.config, !patterns.is_empty())?;
         let mut session = Session::new(timer, &*cluster, admin, &config)?;
         let report = |cx: Context<'_>| DeploymentPlan::new(Context { is_dry_run: true, ..cx }, &state_move);
-        self.plan(&mut session, report, |plan| plan.rejections().is_empty())
-            .await
+        self.plan(&mut session, version.as_ref(), report, |plan| {
+            plan.rejections().is_empty()
+        })
+        .await
     }
 
     /// Checks what no plan can do without: the brokers, the source topics and the adapters.
@@ -159,7 +188,7 @@ impl Startup {
     }
 
     /// If the application has a journal, adapts it to its place in the service.
-    async fn inspect_version(&mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<Option<version::Registration>> {
+    async fn inspect_version(&mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<Option<Registration>> {
         let mut session = Session::new(timer, &*self.cluster, admin, &self.config)?;
         let found = session
             .retry(async |session| version::inspect(session, &self.topology, &self.connectors).await)
@@ -181,6 +210,7 @@ impl Startup {
     async fn plan<T>(
         &mut self,
         session: &mut Session<'_>,
+        version: Option<&Registration>,
         planner: impl Fn(Context<'_>) -> Known<T>,
         is_accepted: fn(&T) -> bool,
     ) -> Result<T> {
@@ -194,6 +224,7 @@ impl Startup {
                     manifest,
                     config,
                     connectors,
+                    version,
                     facts,
                     is_dry_run: false,
                 })
@@ -210,9 +241,14 @@ impl Startup {
     }
 
     /// Adds what would reject the version after the other instances have stopped, so that they are not stopped in vain.
-    async fn with_later_rejections(&mut self, session: &mut Session<'_>, error: Error) -> Error {
+    async fn with_later_rejections(
+        &mut self,
+        session: &mut Session<'_>,
+        version: Option<&Registration>,
+        error: Error,
+    ) -> Error {
         let planner = |cx: Context<'_>| plan::plan(Context { is_dry_run: true, ..cx });
-        let plan = self.plan(session, planner, |_| true).await;
+        let plan = self.plan(session, version, planner, |_| true).await;
         match plan.ok().and_then(|plan| plan.rejection()) {
             Some(rejection) if rejection.kind() == error.kind() => rejection.and(&error),
             _ => error,
@@ -220,11 +256,11 @@ impl Startup {
     }
 
     /// Plans until a plan is rejected or completely applied.
-    async fn deploy(&mut self, session: &mut Session<'_>) -> Result<(Plan, Recorded)> {
+    async fn deploy(&mut self, session: &mut Session<'_>, version: Option<&Registration>) -> Result<(Plan, Recorded)> {
         let (mut waits_since, mut fails_since, mut has_awaited_join, mut remover) = (None, None, false, None);
         loop {
             let mut plan = self
-                .plan(session, plan::plan, |plan| plan.rejections.is_empty())
+                .plan(session, version, plan::plan, |plan| plan.rejections.is_empty())
                 .await?;
             plan.rejection().map_or(Ok(()), Err)?;
             if let Some((error, timeout)) = plan.wait.take() {
@@ -235,7 +271,7 @@ impl Startup {
                     remover = remove_predecessor(session);
                 }
                 if let Err(error) = session.back_off(&mut waits_since, timeout, error).await {
-                    return Err(self.with_later_rejections(session, error).await);
+                    return Err(self.with_later_rejections(session, version, error).await);
                 }
                 continue;
             }

@@ -79,7 +79,7 @@ fn plan_while_overtaken(window_seconds: u64) -> Plan {
     let (mut slow, config) = (startup(&cluster, window_seconds), StreamsConfig::new("shop"));
     let plan = complete(&cluster, async |timer, admin| {
         let mut session = Session::new(timer, &cluster, admin, &config)?;
-        slow.plan(&mut session, planner, |plan| plan.rejections.is_empty())
+        slow.plan(&mut session, None, planner, |plan| plan.rejections.is_empty())
             .await
     });
     plan.unwrap()

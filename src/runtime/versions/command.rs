@@ -38,7 +38,7 @@ async fn retry<T>(timer: &Timer, mut attempt: impl AsyncFnMut() -> AttemptResult
 }
 
 async fn open<'a>(timer: &'a Timer, cluster: &'a dyn Cluster, id: &str) -> Result<Log<'a>> {
-    retry(timer, async || Log::find(timer, cluster, id, id).await).await
+    retry(timer, async || Log::find(timer, cluster, id, (id, None)).await).await
 }
 
 pub(crate) async fn read(timer: &Timer, cluster: &dyn Cluster, id: &str) -> Result<Service> {

@@ -22,12 +22,13 @@ use crate::{
     runtime::{
         REQUEST_TIMEOUT,
         io::{
-            positions::{PositionReader, create_positions_topic},
+            positions::PositionReader,
             retry::{AttemptResult, pending},
             steps::poll_to_completion,
             writer::{SourceRecord, SourceWriter, resolve},
         },
         shared::blueprint::Blueprint,
+        topics::{self, Topic},
     },
     task::order::version::{Withheld, results_topic, rows_topic},
 };
@@ -59,6 +60,11 @@ impl<'a> Handover<'a> {
     }
 
     pub(super) async fn prepare(&mut self, log: &mut Log<'_>, switch: &Switch) -> AttemptResult {
+        let mut own = self.published_topics(switch);
+        own.extend((switch.force == Some(InDoubt::Repeat)).then(|| results_topic(&switch.to)));
+        for (partition, retained) in log.bounds(&own)? {
+            (self.b.completeness).check_scan(log.admin.as_mut(), (&partition, &retained))?;
+        }
         self.save_tables(log, switch).await?;
         if self.publishes(switch) {
             // A missing ACL must show while the promotion can still be cancelled.
@@ -220,7 +226,7 @@ impl<'a> Handover<'a> {
     /// Fences earlier writers. Also returns the last step that one has completed.
     async fn claim(&self, log: &mut Log<'_>) -> AttemptResult<(SourceWriter, i64)> {
         let config = self.b.service_config();
-        create_positions_topic(log.admin.as_mut(), &config)?;
+        topics::create(log.admin.as_mut(), &[Topic::positions(&config, &config.application_id)])?;
         let topic = HistoryPlan::positions_topic(&config.application_id);
         let mut writer = SourceWriter::new(log.cluster, &config, POSITION_KEY, &topic, Arc::new(NoopWaker))?;
         let mut positions = PositionReader::new(&config.application_id, POSITION_KEY);

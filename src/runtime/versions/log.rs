@@ -32,6 +32,8 @@ pub(in crate::runtime) struct Log<'a> {
     consumer: Option<Box<dyn Consumer>>,
     producer: Option<Box<dyn Producer>>,
     next: i64,
+    /// Whether retention has deleted all records.
+    has_expired: bool,
     /// The last record that has been read. Its generation is zero if there is none.
     pub(in crate::runtime) service: Service,
     pub(super) outcomes: BTreeMap<i64, Outcome>,
@@ -55,18 +57,39 @@ impl<'a> Log<'a> {
             consumer: None,
             producer: None,
             next: 0,
+            has_expired: false,
             service: Service::default(),
             outcomes: BTreeMap::new(),
         })
     }
 
-    /// Reads the service of an application. It has no versions if there is none.
+    /// Reads the service of an application. It has no versions if there is none. If the application's own topic no longer
+    /// names its service, that of `leader` is tried.
     pub(in crate::runtime) async fn find(
         timer: &'a Timer,
         cluster: &'a dyn Cluster,
         client: &str,
-        id: &str,
+        (id, leader): (&str, Option<&str>),
     ) -> AttemptResult<Self> {
+        let mut log = Self::follow_name(timer, cluster, client, id).await?;
+        if let Some(leader) = leader.filter(|_| log.has_expired) {
+            log = Self::follow_name(timer, cluster, client, leader).await?;
+            log.has_expired |= !log.service.versions.contains_key(id);
+        }
+        if !log.has_expired {
+            return Ok(log);
+        }
+        let message = format!(
+            "retention has deleted the record of the service from {}, so the role of {id} is unknown",
+            log.partition.topic
+        );
+        let error = Error::new(ErrorKind::OffsetsLost, message);
+        Err(error
+            .advised("set retention.ms=-1 for each versions topic, then see docs/internal-topics.md")
+            .into())
+    }
+
+    async fn follow_name(timer: &'a Timer, cluster: &'a dyn Cluster, client: &str, id: &str) -> AttemptResult<Self> {
         let mut log = Self::new(timer, cluster, client, id)?;
         if !log
             .admin
@@ -89,9 +112,11 @@ impl<'a> Log<'a> {
             None => {
                 let config = ConsumerConfig::new(format!("{}-versions", self.client), Isolation::ReadUncommitted);
                 let mut consumer = self.cluster.consumer_of(&self.client, &config, self.waker.clone())?;
+                // Each record is whole, so it does not matter if retention has deleted earlier ones.
                 consumer
-                    .assign(&self.partition, StartOffset::At(self.next))
+                    .assign(&self.partition, StartOffset::Earliest)
                     .map_err(retry_if_missing)?;
+                self.next = 0;
                 consumer
             }
         };
@@ -119,7 +144,7 @@ impl<'a> Log<'a> {
                 self.partition.topic
             ))
         })?;
-        if service.generation == self.service.generation + 1 {
+        if service.generation > self.service.generation {
             self.outcomes
                 .extend(service.outcome.clone().map(|outcome| (outcome.request, outcome)));
             self.service = service;
@@ -134,7 +159,8 @@ impl<'a> Log<'a> {
             Isolation::ReadUncommitted,
             REQUEST_TIMEOUT,
         );
-        let (_, end) = bounds.map_err(retry_if_missing)?.pop().unwrap_or_default();
+        let (first, end) = bounds.map_err(retry_if_missing)?.pop().unwrap_or_default();
+        self.has_expired = first == end && end > 0;
         poll_to_completion(self.timer, REQUEST_TIMEOUT, || {
             self.poll()?;
             (self.next >= end)

@@ -137,6 +137,10 @@ impl Consumer for BuggyConsumer {
         self.0.report_failures_to(failures);
     }
 
+    fn first_gap(&self, partition: &TopicPartition) -> Option<i64> {
+        self.0.first_gap(partition)
+    }
+
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
         self.0.truncated_at(partition)
     }

@@ -27,6 +27,19 @@ async fn redelivered_messages_are_deduplicated_across_task_owners() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_source_does_not_start_again_after_retention_has_deleted_its_position() {
+    let (env, broker) = (TestEnv::new(), Broker::queue());
+    broker.publish((0..10).map(message));
+    env.run(env.app("a").source("in", broker.clone())).await;
+    for (name, value) in [("cleanup.policy", "delete"), ("retention.bytes", "0")] {
+        support::set_topic_config(&env.cluster, "app-millstream-positions", name, value);
+    }
+    env.cluster.clean_logs();
+    let error = env.run_until_failure(env.app("a").source("in", broker)).await;
+    assert_error(&error, ErrorKind::OffsetsLost, "cleanup.policy=delete");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ids_are_deleted_after_the_window() {
     let (env, broker) = (
         TestEnv::new(),

@@ -153,7 +153,13 @@ fn needs(steps: &[Step], has_kerberos: bool) -> Vec<Need> {
     needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
     needs.extend(includes_any(&[Step::Check, Step::Api, Step::Docs]).then_some(Need::Protoc));
     if includes_any(&[Step::Extended]) {
-        needs.extend([Need::Kerberos, Need::Sqlite, Need::Python, Need::Postgres]);
+        needs.extend([
+            Need::Kerberos,
+            Need::Sqlite,
+            Need::Python,
+            Need::Postgres,
+            Need::JavaCompiler,
+        ]);
     }
     needs.extend(includes_any(&[Step::Secured, Step::Extended]).then_some(Need::Browser));
     needs.extend(includes_any(&[Step::Features]).then_some(Need::LibrdkafkaOptions));

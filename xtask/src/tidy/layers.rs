@@ -29,7 +29,7 @@ const LAYER_ORDERS: [(&str, &str); 7] = [
     ),
     (
         "src/runtime/",
-        "startup instance versions stream control connect restore shared io",
+        "startup instance versions stream control connect restore shared io topics",
     ),
     (
         "src/runtime/startup/",

@@ -110,6 +110,20 @@ pub(crate) fn summarize(mut bytes: &[u8]) -> ChunkSummary {
     }
 }
 
+/// Returns where compaction has first removed records from the batches that were fetched at `from`. Within a batch, that is
+/// its first offset. Transaction markers and aborted records leave no gap here, because they have batches.
+pub(crate) fn first_gap(mut bytes: &[u8], mut from: i64) -> Option<i64> {
+    while let Ok(Some(header)) = Header::read(bytes) {
+        let is_whole = header.next_offset() - header.base_offset == i64::from(header.records);
+        if header.next_offset() > from && (header.base_offset > from || !is_whole) {
+            return Some(from);
+        }
+        from = from.max(header.next_offset());
+        bytes = bytes.get(header.bytes..).unwrap_or_default();
+    }
+    None
+}
+
 /// Records the leader epoch of each complete batch.
 pub(crate) fn record_epochs(mut bytes: &[u8], epochs: &mut LeaderEpochs) {
     while let Ok(Some(header)) = Header::read(bytes) {

@@ -208,6 +208,10 @@ impl Consumer for NativeConsumer {
         self.partitions.get(partition)?.truncated_at
     }
 
+    fn first_gap(&self, partition: &TopicPartition) -> Option<i64> {
+        self.partitions.get(partition)?.first_gap
+    }
+
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
         self.partitions.get(partition)?.epochs.epoch_before(position)
     }

@@ -18,7 +18,7 @@ use crate::{
     batch::{
         Corruption,
         compression::Decompressor,
-        fetched::{Chunk, Records, record_epochs, summarize},
+        fetched::{Chunk, Records, first_gap, record_epochs, summarize},
     },
     connection::{backoff::Backoff, metadata::Topic},
     leader_epochs::LeaderEpochs,
@@ -65,6 +65,7 @@ pub(super) struct AssignedPartition {
     /// The ID of the topic in which the partition was first found.
     pub(super) topic_id: Option<TopicId>,
     pub(super) truncated_at: Option<i64>,
+    pub(super) first_gap: Option<i64>,
     pub(super) epochs: LeaderEpochs,
     pub(super) next: NextFetch,
     /// The leader epoch of the last fetched batch, or -1.
@@ -107,6 +108,7 @@ impl AssignedPartition {
             assignment_id,
             topic_id: None,
             truncated_at: None,
+            first_gap: None,
             epochs: LeaderEpochs::default(),
             next,
             last_epoch: -1,
@@ -311,6 +313,7 @@ impl AssignedPartition {
         self.last_error = None;
         let summary = summarize(&response.records);
         let next = summary.next.unwrap_or(offset).max(offset);
+        self.first_gap = self.first_gap.or_else(|| first_gap(&response.records, offset));
         if self.epochs.last() == Some(summary.leader_epoch) {
             self.epochs.record(offset..next, summary.leader_epoch);
         } else {

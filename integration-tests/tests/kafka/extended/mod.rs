@@ -20,5 +20,6 @@ mod rules;
 mod schema_registry;
 mod service_upgrade;
 mod sqlite_windows;
+mod topic_policies;
 mod warm_start;
 mod web_ui;

@@ -42,6 +42,7 @@ use crate::{
         Next, REQUEST_TIMEOUT,
         io::retry::retry_if_transient,
         shared::{blueprint::Blueprint, patterns::Patterns, state_machine::StateMachine},
+        topics::Completeness,
     },
     state::{StateEngine, StateError, StoreIndex, StoreSpec, TaskDatabase},
     task::{CommittedInput, Lineage, LoggedStores, task_name},
@@ -141,6 +142,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) horizon: Option<HorizonTracker>,
     /// The hash of the cluster ID, once it is known.
     pub(crate) cluster_hash: Option<u32>,
+    completeness: Arc<Completeness>,
     pub(crate) tombstone_retention: TombstoneRetention,
     /// The local changelog offsets, which only a classic group needs.
     pub(crate) positions: Option<Arc<Positions>>,
@@ -208,6 +210,7 @@ impl StateUpdater {
             state: b.state.clone(),
             upkeep: Upkeep::new(b, client_id, handle.processed.clone(), waker.clone())?,
             cluster_hash: None,
+            completeness: b.completeness.clone(),
             tombstone_retention: TombstoneRetention::default(),
             positions,
             patterns: b.patterns.clone(),
@@ -399,6 +402,10 @@ impl UpdaterParts {
         tables: &[SourceTable],
         purpose: Purpose,
     ) -> Result<RestoringTask> {
+        for log in &changelogs {
+            let (from, retained) = (database.offset(log.store), log.bounds.first..log.bounds.end);
+            (self.completeness).check_read(self.admin.as_mut(), (&log.partition, &retained), from.unwrap_or(0))?;
+        }
         let replays = || in_source(tables).map(|table| &table.replay);
         let keyed = keys::keyed_stores(&self.topology, &self.application_id, database.specs());
         let is_in_source = |store: &str| replays().any(|replay| *replay.store_name == *store);

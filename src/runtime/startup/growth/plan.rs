@@ -12,18 +12,22 @@ use crate::{
     dsl::{
         engine::{Subtopology, TopicRef},
         fnv::hash64,
-        topology::{changes, growth::Growth, manifest::compare},
+        topology::{
+            changes,
+            growth::Growth,
+            manifest::{Exposure, compare},
+        },
     },
     error::{Error, ErrorKind},
     runtime::{
         io::{
-            manifests::{StoredManifest, create_topic},
-            positions::create_positions_topic,
+            manifests::StoredManifest,
             retry::{AttemptResult, Failure, pending},
             writer::SourceRecord,
         },
         shared::topology::describe,
         startup::session::{Bounds, Offsets, count_in},
+        topics::{self, Completeness, Kind, Topic},
     },
     task::{Lineage, order::HistoryPhase},
 };
@@ -35,7 +39,7 @@ pub(super) type Resent = BTreeMap<String, Vec<SourceRecord>>;
 
 pub(super) struct Plan {
     pub(super) resent: Resent,
-    topics: Vec<TopicInfo>,
+    topics: Vec<Topic>,
     pub(super) stores: Vec<Store>,
     pub(super) offsets: Vec<OffsetToCommit>,
     /// A hash of the old application's offsets and the new partition counts, to detect changes during the move.
@@ -75,15 +79,21 @@ impl Inventory {
 impl StateMove<'_> {
     pub(super) async fn plan(&mut self) -> AttemptResult<Plan> {
         let (config, topology) = (self.session.config, self.topology);
-        self.check_versions().await?;
+        let exposures = self.check_versions().await?;
         let (old, description) = (self.fetch_inventory()?, describe(topology, config));
+        self.check_completeness(&old, exposures)?;
         let (growths, mut resent) = (self.growths(&old)?, Resent::new());
-        let (mut topics, mut stores, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut stores, mut offsets) = (Vec::new(), Vec::new());
+        let mut topics = Topic::of_topology(&description, topology.event_time().is_exact());
         for (n, part) in topology.subtopologies().iter().enumerate() {
-            topics.extend(description.subtopologies[n].internal_topics().map(|topic| TopicInfo {
-                partitions: old.new_counts.get(&topic.name).copied().unwrap_or(growths[n].new),
-                ..topic.clone()
-            }));
+            let is_own = |name: &String| {
+                description.subtopologies[n]
+                    .internal_topics()
+                    .any(|own| own.name == *name)
+            };
+            for Topic { info, .. } in topics.iter_mut().filter(|topic| is_own(topic.name())) {
+                info.partitions = old.new_counts.get(&info.name).copied().unwrap_or(growths[n].new);
+            }
             let mut own = self.stores(part, &growths)?;
             offsets.extend(self.offsets(&old, part, growths[n], &own, &mut resent).await?);
             stores.append(&mut own);
@@ -94,7 +104,7 @@ impl StateMove<'_> {
         let positions = old.committed.iter().map(|(p, o)| format!("{} {},", p.topic, o.offset));
         let counts = topics
             .iter()
-            .map(|topic| format!("{} {},", topic.name, topic.partitions));
+            .map(|topic| format!("{} {},", topic.name(), topic.info.partitions));
         let fingerprint = hash64(&ends.chain(positions).chain(counts).collect::<String>());
         Ok(Plan {
             resent,
@@ -105,7 +115,19 @@ impl StateMove<'_> {
         })
     }
 
-    async fn check_versions(&mut self) -> AttemptResult {
+    /// Fails if a changelog of the old application has lost rows.
+    fn check_completeness(&mut self, old: &Inventory, exposures: BTreeSet<Exposure>) -> AttemptResult {
+        let (mut config, now_ms) = (self.session.config.clone(), self.session.timer.now().wall_ms);
+        self.from.clone_into(&mut config.application_id);
+        let topics = Topic::of_topology(&describe(self.topology, &config), self.topology.event_time().is_exact());
+        let changelogs = topics.into_iter().filter(|topic| topic.kind == Kind::Changelog);
+        let completeness = Completeness::new(&config, changelogs, exposures, move || now_ms);
+        let mut partitions = old.bounds.iter();
+        Ok(partitions.try_for_each(|partition| completeness.check_scan(self.session.admin, partition))?)
+    }
+
+    /// Returns the exposures of the old application's topics.
+    async fn check_versions(&mut self) -> AttemptResult<BTreeSet<Exposure>> {
         let (from, own) = (self.from, changes::manifest_of(self.topology, self.from));
         let mut sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
         if sources.any(|source| matches!(source, TopicRef::Pattern(_))) {
@@ -132,7 +154,7 @@ impl StateMove<'_> {
             self.check_warm_start()?;
         }
         match stored {
-            StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(()),
+            StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(old.exposures),
             StoredManifest::Manifest(old) => {
                 let changes: String = compare(&old, &own)
                     .iter()
@@ -283,10 +305,10 @@ impl StateMove<'_> {
     pub(super) async fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> AttemptResult {
         let id = &self.session.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;
-        let names: Vec<String> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
+        let names: Vec<String> = plan.topics.iter().map(|topic| topic.name().clone()).collect();
         let bounds = self.session.bounds(&names, Isolation::ReadUncommitted)?;
         let differs = |topic: &&TopicInfo| ![0, topic.partitions].contains(&count_in(&bounds, &topic.name));
-        if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().find(differs) {
+        if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().map(|topic| &topic.info).find(differs) {
             return Err(rejection(
                 format!("{name} exists, but not with {partitions} partitions"),
                 RESTART_ADVICE,
@@ -307,10 +329,10 @@ impl StateMove<'_> {
     }
 
     pub(super) fn create_topics(&mut self, plan: &Plan) -> AttemptResult {
-        create_positions_topic(self.session.admin, self.session.config)?;
-        for topic in &plan.topics {
-            create_topic(self.session.admin, topic.clone())?;
-        }
+        let positions = Topic::positions(self.session.config, &self.session.config.application_id);
+        let all = [&[positions], &plan.topics[..]].concat();
+        topics::create(self.session.admin, &all)?;
+        topics::repair(self.session.admin, &all)?;
         Ok(())
     }
 }

@@ -4,14 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    cluster::{Isolation, TopicInfo},
-    dsl::engine::{InternalTopic, Topology},
+    cluster::Isolation,
+    dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
         io::{
-            manifests::create_topic,
-            positions::create_positions_topic,
             retry::{AttemptResult, Failure},
             writer::SourceRecord,
         },
@@ -20,6 +18,7 @@ use crate::{
             facts::has_processed,
             session::{Session, tails},
         },
+        topics::{self, Topic},
     },
     task::partition_of,
 };
@@ -81,15 +80,13 @@ pub(super) fn create_topics(
         }
         _ => {}
     }
-    let info = TopicInfo {
-        name: topic.to_owned(),
-        partitions,
-        replication_factor: session.config.replication_factor.unwrap_or(-1),
-        // Unlimited retention, as for a repartition topic. Otherwise the old timestamps would expire the records.
-        configs: InternalTopic::repartition(topic, None).config,
-    };
-    create_topic(session.admin, info)?;
-    Ok(create_positions_topic(session.admin, session.config)?)
+    let config = session.config;
+    let history = Topic::history(config, topic).with_partitions(partitions);
+    topics::create(
+        session.admin,
+        &[history, Topic::positions(config, &config.application_id)],
+    )?;
+    Ok(())
 }
 
 /// Checks, before a load starts, that the application has neither loaded history nor processed input.

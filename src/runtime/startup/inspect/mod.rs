@@ -25,6 +25,7 @@ use crate::{
         REQUEST_TIMEOUT, hash,
         io::{manifests::StoredManifest, retry::AttemptResult},
         shared::topology::describe,
+        topics,
     },
     state::StateEngine,
     task::partition_of,
@@ -122,6 +123,9 @@ impl<'a> Inspector<'a> {
             }
             Unknown::UnsuitableSettings => {
                 facts.unsuitable_settings = Some(topic_settings::unsuitable_settings(session.admin, &topology)?)
+            }
+            Unknown::Settings(names) => {
+                facts.settings = Some((topics::read(session.admin, names)?, session.timer.now().wall_ms))
             }
             Unknown::Count(what) => {
                 let count = count(session, self.topology, what).await?;

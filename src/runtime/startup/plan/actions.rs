@@ -2,10 +2,17 @@
 
 use crate::{
     cluster::GroupDescription,
-    runtime::{io::manifests::UnrecordedManifest, startup::session::Offsets},
+    runtime::{io::manifests::UnrecordedManifest, startup::session::Offsets, topics::Topic},
 };
 
 pub(in crate::runtime::startup) enum Action {
+    /// Creates missing topics before anything else is written, so that a refused setting changes nothing.
+    CreateTopics(Vec<Topic>),
+    /// Repairs harmful settings. This follows the manifest, which remembers what they may have removed.
+    RepairTopics {
+        topics: Vec<Topic>,
+        changes: Vec<String>,
+    },
     CreateConnectorTopics,
     ConfigureGroup(Vec<(String, String)>),
     /// Brokers and group leaders apply the settings of an internal topic only when they create it.
@@ -49,7 +56,11 @@ impl Action {
     /// Returns a sentence for the log and the dry run, unless the action is routine.
     pub(in crate::runtime::startup) fn describe(&self) -> Option<String> {
         Some(match self {
-            Self::CreateConnectorTopics | Self::RequestOutputTopics(_) | Self::CommitStartOffset(_) => return None,
+            Self::CreateTopics(_)
+            | Self::CreateConnectorTopics
+            | Self::RequestOutputTopics(_)
+            | Self::CommitStartOffset(_) => return None,
+            Self::RepairTopics { changes, .. } => format!("try to set {}", changes.join("; ")),
             Self::ConfigureGroup(settings) => {
                 let settings = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name}={value}")));
                 format!("configure the group with {}", settings.join(", "))

@@ -1,5 +1,6 @@
 //! Decides what a start does, or why it is rejected. Planning is a pure function of the application and the [`Facts`].
 
+mod access;
 mod actions;
 mod backfills;
 mod group;
@@ -11,25 +12,36 @@ mod report;
 mod returning;
 mod review;
 mod risks;
+mod topics;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 pub(super) use actions::Action;
 pub use report::DeploymentPlan;
 use review::Review;
 
-use super::facts::{Facts, Known, Unknown};
+use super::{
+    facts::{Facts, Known, Unknown},
+    version::Registration,
+};
 use crate::{
     cluster::{TopologyDescription, derivation::declare_existing},
     config::StreamsConfig,
     dsl::{
         engine::Topology,
-        topology::{changes::feature_sources, manifest::Manifest},
+        topology::{
+            changes::feature_sources,
+            manifest::{Exposure, Manifest},
+        },
     },
     error::{Error, ErrorKind},
     runtime::{
         connect::ConnectorSetup,
         shared::topology::{describe, external_names},
+        topics::Topic,
     },
 };
 
@@ -43,6 +55,7 @@ pub(super) struct Context<'a> {
     pub(super) manifest: &'a Manifest,
     pub(super) config: &'a StreamsConfig,
     pub(super) connectors: &'a ConnectorSetup,
+    pub(super) version: Option<&'a Registration>,
     pub(super) facts: &'a Facts,
     /// A dry run plans on where a start would wait, and foresees what a start leaves to the group and the tasks.
     pub(super) is_dry_run: bool,
@@ -66,6 +79,10 @@ pub(super) struct Plan {
     pub(super) generation: u64,
     /// See `Manifest::whole_since`.
     pub(super) whole_since: BTreeMap<String, i64>,
+    /// All internal topics.
+    pub(super) topics: Vec<Topic>,
+    /// See `Manifest::exposures`.
+    pub(super) exposures: BTreeSet<Exposure>,
     /// The accepted changes.
     pub(super) changes: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -85,6 +102,8 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         reads_compact_offsets: false,
         generation: 0,
         whole_since: BTreeMap::new(),
+        topics: Vec::new(),
+        exposures: BTreeSet::new(),
         changes: Vec::new(),
         warnings: Vec::new(),
         migrations: Vec::new(),
@@ -112,8 +131,9 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     let histories = cx.facts.histories.as_ref().ok_or(Unknown::Histories)?;
     plan.topology = placement.topology.clone();
     producers::check(cx, &mut plan)?;
-    if cx.facts.has_group_admin {
-        let review = Review::new(cx)?;
+    let review = cx.facts.has_group_admin.then(|| Review::new(cx)).transpose()?;
+    let repair = topics::check(cx, review.as_ref(), &mut plan)?;
+    if let Some(review) = review {
         review.judge(&mut plan)?;
         group::prepare(&review, group_changes, &mut plan)?;
         let corrections = returning::correct_offsets(&review, &mut plan)?;
@@ -126,6 +146,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         }
         backfills::check(&review, placement, &corrections, &mut plan)?;
     }
+    plan.actions.extend(repair);
     keys::check_placement(cx, placement, unconvertible, &mut plan);
     plan.actions
         .push(Action::RequestOutputTopics(output_topics(cx.topology)));

@@ -21,13 +21,16 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     plan.changes.extend(found.beginnings);
     let is_stateless = new.internal_topics().is_empty() && new.stores.is_empty() && new.history.is_empty();
     let may_be_rejected = match review.stored {
-        StoredManifest::Manifest(stored) if stored.agrees_with(new) && stored.whole_since == plan.whole_since => {
+        StoredManifest::Manifest(stored)
+            if stored.agrees_with(new)
+                && (&stored.whole_since, &stored.exposures) == (&plan.whole_since, &plan.exposures) =>
+        {
             return Ok(());
         }
         // Record a change that rules out a rolling upgrade immediately. Otherwise the next instance of this version
         // would compare itself with the old manifest, and wait for this instance to leave.
         StoredManifest::Manifest(_) => review.has_other_topics() && review.non_rolling_change().is_none(),
-        _ if is_stateless && old.stores.is_empty() => return Ok(()),
+        _ if is_stateless && old.stores.is_empty() && plan.exposures.is_empty() => return Ok(()),
         StoredManifest::Nothing => facts.has_members()?,
         StoredManifest::Forbidden => {
             plan.add_hazard(ErrorKind::Configuration, format!(
@@ -40,7 +43,7 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     };
     let (mut manifest, mut retired) = (cx.manifest.clone(), old.retired.clone());
     manifest.generation = old.generation.saturating_add(1);
-    manifest.whole_since = plan.whole_since.clone();
+    (manifest.whole_since, manifest.exposures) = (plan.whole_since.clone(), plan.exposures.clone());
     manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
     for (name, store) in old.stores.clone() {
         if store.changelog.is_some() && !new.stores.contains_key(&name) {

@@ -5,20 +5,26 @@ use std::{
     fmt,
 };
 
-use super::{Action, Context, Plan, partitioning, plan};
+use serde_json::{Value, json};
+
+use super::{
+    Action, Context, Plan,
+    access::{Acl, acls},
+    plan,
+};
 use crate::{
-    dsl::{
-        engine::StoreDefinition,
-        topology::{HistoryPlan, manifest},
-    },
+    dsl::engine::StoreDefinition,
     error::{Error, ErrorKind, Result},
-    runtime::startup::facts::Known,
+    runtime::{
+        startup::facts::Known,
+        topics::{Kind, Topic, format_settings},
+    },
 };
 
 /// What a start would do, as found by [`dry_run`](crate::KafkaStreamsBuilder::dry_run).
 ///
-/// Print it to see the verdict, the changes, what becomes of each store, the topics to create, and the other writes. The
-/// wording is for people, and can change between releases.
+/// Print it to see the verdict, the changes, what becomes of each store, the writes, every internal topic with its settings,
+/// and the ACLs. The wording is for people, and can change between releases. [`to_json`](Self::to_json) is for programs.
 #[derive(Clone, Debug)]
 pub struct DeploymentPlan {
     application_id: String,
@@ -26,6 +32,9 @@ pub struct DeploymentPlan {
     wait: Option<Error>,
     /// The heading and the lines of each further section.
     sections: Vec<(&'static str, Vec<String>)>,
+    /// The internal topics, each with whether it exists.
+    topics: Vec<(Topic, bool)>,
+    acls: Vec<Acl>,
 }
 
 impl DeploymentPlan {
@@ -37,6 +46,40 @@ impl DeploymentPlan {
     /// Returns whether instances are running that must all stop before this version starts.
     pub fn requires_stop(&self) -> bool {
         self.wait.is_some()
+    }
+
+    /// Returns the verdict, the internal topics and the ACLs as a JSON object, to create them in advance.
+    ///
+    /// | Field | Content |
+    /// |---|---|
+    /// | `application_id`, `requires_stop` | |
+    /// | `rejections` | A message for each |
+    /// | `topics` | Objects with `name`, `kind`, `exists`, `partitions`, `replication_factor`, and the settings as `required` and `preferred`. A number is null if it depends on a topic pattern or is the brokers' default. |
+    /// | `acls` | Objects with `resource_type`, `name`, `pattern_type` and `operations` in Kafka's spelling, `required` and `purpose` |
+    ///
+    /// Later releases can add fields.
+    pub fn to_json(&self) -> String {
+        let topic = |(topic, exists): &(Topic, bool)| {
+            let (required, preferred) = topic.settings();
+            let known = |number: i32| Some(number).filter(|number| *number > 0);
+            json!({
+                "name": topic.name(),
+                "kind": format!("{:?}", topic.kind).to_lowercase(),
+                "exists": exists,
+                "partitions": known(topic.info.partitions),
+                "replication_factor": known(topic.info.replication_factor.into()),
+                "required": BTreeMap::from_iter(required),
+                "preferred": BTreeMap::from_iter(preferred),
+            })
+        };
+        let plan = json!({
+            "application_id": self.application_id,
+            "requires_stop": self.requires_stop(),
+            "rejections": Value::from_iter(self.rejections.iter().map(Error::to_string)),
+            "topics": Value::from_iter(self.topics.iter().map(topic)),
+            "acls": self.acls,
+        });
+        format!("{plan:#}")
     }
 
     /// `state_move` describes the move of `move_state_from`, if one is due.
@@ -63,7 +106,8 @@ impl DeploymentPlan {
             let message = "the cluster cannot describe the application's group, so no change can be checked";
             plan.rejections.push(Error::new(ErrorKind::UnsupportedBroker, message));
         }
-        let topics = missing_topics(cx, &plan)?;
+        let (topics, acls) = (internal_topics(cx, &plan), acls(cx, &plan));
+        let missing = missing_topics(cx, &plan, &topics)?;
         let stores = cx
             .topology
             .all_stores()
@@ -78,13 +122,22 @@ impl DeploymentPlan {
             let actions = state_move
                 .into_iter()
                 .chain(plan.actions.iter().filter_map(Action::describe));
-            sections.extend([("Topics to create", topics), ("Actions", actions.collect())]);
+            sections.extend([("Topics to create", missing), ("Actions", actions.collect())]);
         }
+        sections.extend([
+            (
+                "Internal topics",
+                topics.iter().map(|(topic, _)| describe(topic)).collect(),
+            ),
+            ("ACLs", acls.iter().map(Acl::to_string).collect()),
+        ]);
         Ok(Self {
             application_id: id.clone(),
             rejections: plan.rejections,
             wait: plan.wait.map(|(error, _)| error),
             sections,
+            topics,
+            acls,
         })
     }
 }
@@ -126,46 +179,61 @@ fn fate(cx: Context<'_>, plan: &Plan, store: &StoreDefinition) -> Known<String> 
     })
 }
 
-fn missing_topics(cx: Context<'_>, plan: &Plan) -> Known<Vec<String>> {
-    let (id, layout) = (
-        &cx.config.application_id,
-        partitioning::layout(cx, plan).unwrap_or_default(),
+fn internal_topics(cx: Context<'_>, plan: &Plan) -> Vec<(Topic, bool)> {
+    let records_manifest = (plan.actions.iter()).any(|action| matches!(action, Action::RecordManifest { .. }));
+    let mut topics = Vec::new();
+    for topic in &plan.topics {
+        let exists = cx
+            .facts
+            .settings
+            .iter()
+            .any(|(found, _)| found.contains_key(topic.name()));
+        topics.extend((exists || records_manifest || topic.kind != Kind::Manifest).then(|| (topic.clone(), exists)));
+    }
+    topics
+}
+
+fn partitions(topic: &Topic) -> String {
+    match topic.info.partitions {
+        0 => "as many partitions as its input".to_owned(),
+        1 => "1 partition".to_owned(),
+        count => format!("{count} partitions"),
+    }
+}
+
+fn describe(topic: &Topic) -> String {
+    let (required, preferred) = topic.settings();
+    let mut line = format!(
+        "{} has {}, requires {}",
+        topic.name(),
+        partitions(topic),
+        format_settings(&required)
     );
-    let partitions = |count: Option<i32>| match count {
-        Some(1) => "1 partition".to_owned(),
-        Some(count) => format!("{count} partitions"),
-        None => "as many partitions as its input".to_owned(),
+    if !preferred.is_empty() {
+        line += &format!(", and prefers {}", format_settings(&preferred));
+    }
+    line
+}
+
+fn missing_topics(cx: Context<'_>, plan: &Plan, internal: &[(Topic, bool)]) -> Known<Vec<String>> {
+    let loads = |topic: &Topic| {
+        let is_loaded =
+            |action: &Action| matches!(action, Action::LoadHistory(source) if topic.name().ends_with(source));
+        topic.kind != Kind::History || plan.actions.iter().any(is_loaded)
     };
-    let internal = plan.description.subtopologies.iter().flat_map(|s| s.internal_topics());
-    let mut topics = BTreeMap::from_iter(internal.map(|topic| (topic.name.clone(), partitions(None))));
-    topics.extend(
-        layout
-            .missing
-            .into_iter()
-            .map(|topic| (topic.name, partitions(Some(topic.partitions)))),
-    );
-    let external = |topic: String| (topic, "only if the brokers create topics automatically".to_owned());
-    let positions = (HistoryPlan::positions_topic(id), partitions(Some(1)));
-    topics.extend(cx.connectors.topics().into_iter().map(external));
-    topics.extend(cx.connectors.has_sources().then(|| positions.clone()));
-    topics.extend(cx.config.move_state_from.is_some().then(|| positions.clone()));
-    for action in &plan.actions {
-        match action {
-            Action::RecordManifest { .. } => topics.extend([(manifest::topic(id), partitions(Some(1)))]),
-            Action::RequestOutputTopics(names) => topics.extend(names.iter().cloned().map(external)),
-            Action::LoadHistory(source) => {
-                let count = partitions(cx.facts.counts.get(source).copied());
-                topics.extend([(HistoryPlan::prefix(id) + source, count), positions.clone()]);
-            }
-            _ => {}
+    let missing = internal.iter().filter(|(topic, exists)| !exists && loads(topic));
+    let mut topics = BTreeMap::from_iter(missing.map(|(topic, _)| (topic.name().clone(), partitions(topic))));
+    let external = [cx.connectors.topics(), super::output_topics(cx.topology)].concat();
+    cx.facts.require_bounds(&external)?;
+    for topic in external {
+        if !cx.facts.exists(&topic)? {
+            topics.insert(topic, "only if the brokers create topics automatically".to_owned());
         }
     }
-    cx.facts.require_bounds(topics.keys())?;
-    let mut lines = Vec::new();
-    for (topic, detail) in &topics {
-        lines.extend((!cx.facts.exists(topic)?).then(|| format!("{topic}: {detail}")));
-    }
-    Ok(lines)
+    Ok(topics
+        .iter()
+        .map(|(topic, detail)| format!("{topic}: {detail}"))
+        .collect())
 }
 
 impl fmt::Display for DeploymentPlan {

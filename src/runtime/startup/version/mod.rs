@@ -3,33 +3,38 @@
 mod origins;
 mod topics;
 
-use std::collections::btree_map::Entry;
+use std::{
+    collections::{BTreeSet, btree_map::Entry},
+    time::Duration,
+};
 
-use origins::{inherit, own_origin};
+use origins::{FollowedJournals, inherit, own_origin};
 use topics::{describe, own_topics};
 
 use super::session::Session;
 use crate::{
-    cluster::TopicInfo,
     dsl::engine::Topology,
     error::{Error, ErrorKind},
     runtime::{
-        REQUEST_TIMEOUT,
         connect::ConnectorSetup,
-        io::{manifests::create_topic, retry::AttemptResult},
+        io::retry::AttemptResult,
         shared::role::require_no_role,
+        topics::{Topic, create, set_retention},
         versions::{
             log::Log,
             service::{Program, Service, Version, rejection},
         },
     },
-    task::CommittedMetadata,
+    task::{CommittedMetadata, order::version::VersionMarks},
 };
 
 pub(super) struct Registration {
     pub(super) service: String,
     version: Version,
-    topics: Vec<TopicInfo>,
+    pub(super) topics: Vec<Topic>,
+    pub(super) followed: FollowedJournals,
+    /// The IDs of the versions whose topics it uses.
+    pub(super) others: BTreeSet<String>,
 }
 
 /// Returns `None` for an application without a journal. Writes nothing.
@@ -39,23 +44,9 @@ pub(super) async fn inspect(
     connectors: &ConnectorSetup,
 ) -> AttemptResult<Option<Registration>> {
     let (config, id) = (session.config, &session.config.application_id);
-    let without_role = config
-        .move_state_from
-        .iter()
-        .chain(config.journal.is_none().then_some(id));
-    for id in without_role.filter(|_| topology.event_time().is_exact()) {
-        require_no_role(session.admin, id)?;
-    }
-    let Some(retention) = config.journal else {
+    let Some(retention) = journal_retention(session, topology)? else {
         return Ok(None);
     };
-    if let Some(obstacle) = topology.journal_obstacle() {
-        return Err(Error::new(
-            ErrorKind::Configuration,
-            format!("the application cannot keep a journal: {obstacle}"),
-        )
-        .into());
-    }
     let program = describe(session, topology, connectors, retention)?;
     let topics = own_topics(session, topology, &program)?;
     // Read the offsets first. If another instance has committed them, its registration is then visible.
@@ -65,7 +56,9 @@ pub(super) async fn inspect(
     let has_run = committed
         .values()
         .any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0);
-    let mut service = Log::find(session.timer, session.cluster, id, id).await?.service;
+    let mut service = Log::find(session.timer, session.cluster, id, (id, config.follow.as_deref()))
+        .await?
+        .service;
     let mut version = Version {
         role_since_ms: session.timer.now().wall_ms,
         program,
@@ -77,7 +70,9 @@ pub(super) async fn inspect(
             ..service.version(id)?.clone()
         };
     } else if let Some(leader) = &config.follow {
-        service = Log::find(session.timer, session.cluster, id, leader).await?.service;
+        service = Log::find(session.timer, session.cluster, id, (leader, None))
+            .await?
+            .service;
         if has_run {
             return Err(rejection(format!(
                 "{id} has processed input, so it cannot begin to follow; use a new application ID"
@@ -93,6 +88,11 @@ pub(super) async fn inspect(
         .into());
     } else {
         service.name.clone_from(id);
+        // If an earlier record of the service has expired, the offsets still name its generations.
+        let steps = committed
+            .values()
+            .map(|offset| VersionMarks::of_offset(&offset.metadata).step);
+        version.role_since = steps.max().unwrap_or(0);
     }
     for topic in version.program.sources.clone() {
         if let Entry::Vacant(entry) = version.origins.entry(topic.clone()) {
@@ -103,10 +103,32 @@ pub(super) async fn inspect(
         check_follower(&service, &version, connectors)?;
     }
     Ok(Some(Registration {
+        followed: FollowedJournals::inspect(session, &service, &version).await?,
+        others: (service.versions.into_iter())
+            .filter(|(other, version)| other != id && (version.retired.is_none() || *other == service.name))
+            .map(|(other, _)| other)
+            .collect(),
         service: service.name,
         version,
         topics,
     }))
+}
+
+/// Fails if the application must keep a journal but does not, or cannot keep one.
+fn journal_retention(session: &mut Session<'_>, topology: &Topology) -> AttemptResult<Option<Duration>> {
+    let (config, id) = (session.config, &session.config.application_id);
+    let without_role = config
+        .move_state_from
+        .iter()
+        .chain(config.journal.is_none().then_some(id));
+    for id in without_role.filter(|_| topology.event_time().is_exact()) {
+        require_no_role(session.admin, id)?;
+    }
+    if let Some(obstacle) = config.journal.and_then(|_| topology.journal_obstacle()) {
+        let message = format!("the application cannot keep a journal: {obstacle}");
+        return Err(Error::new(ErrorKind::Configuration, message).into());
+    }
+    Ok(config.journal)
 }
 
 fn check_follower(service: &Service, version: &Version, connectors: &ConnectorSetup) -> Result<(), Error> {
@@ -143,9 +165,7 @@ impl Registration {
     /// Creates the version's topics, and records it. Of several instances, the first decides where a follower starts.
     pub(super) async fn apply(&self, session: &mut Session<'_>) -> AttemptResult {
         let id = &session.config.application_id;
-        for topic in &self.topics {
-            create_topic(session.admin, topic.clone())?;
-        }
+        create(session.admin, &self.topics)?;
         let mut log = Log::new(session.timer, session.cluster, id, id)?;
         let name_service = |service: &mut Service| {
             service.name.clone_from(&self.service);
@@ -159,6 +179,7 @@ impl Registration {
         log.update(|service| {
             if service.versions.is_empty() {
                 (service.name, service.live) = (id.clone(), id.clone());
+                service.generation = service.generation.max(own.role_since);
             }
             let stored = service.versions.entry(id.clone()).or_insert_with(|| Version {
                 role_since: service.generation,
@@ -168,9 +189,7 @@ impl Registration {
                 != (own.program.retention_ms, &own.program.source_tables)
             {
                 for topic in &self.topics {
-                    session
-                        .admin
-                        .set_topic_configs(&topic.name, &topic.configs, REQUEST_TIMEOUT)?;
+                    set_retention(session.admin, topic)?;
                 }
             }
             stored.program = Program {

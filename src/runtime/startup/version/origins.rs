@@ -1,19 +1,76 @@
 //! Finds where the input of a new version begins, and what the followed journal no longer has.
 use std::collections::BTreeMap;
 
+use super::topics::journal;
 use crate::{
     cluster::Isolation,
-    dsl::{engine::Topology, topology::manifest::Manifest},
+    dsl::{
+        engine::Topology,
+        topology::manifest::{Exposure, Manifest},
+    },
     runtime::{
         io::{
             manifests::StoredManifest,
-            retry::{AttemptResult, pending},
+            retry::{AttemptResult, Failure, pending},
         },
         startup::session::{Session, count_in},
+        topics::{Completeness, Topic, read},
         versions::service::{Follows, Origin, Service, Version, rejection},
     },
     task::order::{HistoryPhase, version::journal_topic},
 };
+
+/// The journals that a version follows, and the settings through which they may have lost records.
+#[derive(Default)]
+pub(in crate::runtime::startup) struct FollowedJournals {
+    pub(in crate::runtime::startup) topics: Vec<Topic>,
+    pub(in crate::runtime::startup) exposures: Vec<Exposure>,
+}
+
+impl FollowedJournals {
+    /// Fails if the version is new, and the journal of a table has lost rows.
+    pub(super) async fn inspect(
+        session: &mut Session<'_>,
+        service: &Service,
+        version: &Version,
+    ) -> AttemptResult<Self> {
+        let follows = version.follows.as_ref();
+        let Some((follows, leader)) = follows.and_then(|f| Some((f, service.versions.get(&f.version)?))) else {
+            return Ok(Self::default());
+        };
+        let (config, now_ms) = (session.config, session.timer.now().wall_ms);
+        let of_leader = |source: &String| journal(config, (&follows.version, &leader.program), source);
+        let topics = Vec::from_iter(follows.starts.keys().map(of_leader));
+        let names = Vec::from_iter(topics.iter().map(|topic| topic.name().clone()));
+        let recorded = match session.manifest(&follows.version).await {
+            // A follower that has begun does not depend on that manifest.
+            Err(Failure::Fatal(_)) => None,
+            stored => stored?.get().cloned(),
+        };
+        let ended = |mut exposure: Exposure| {
+            exposure.ended_ms.get_or_insert(now_ms);
+            exposure
+        };
+        let mut exposures = Vec::from_iter(recorded.unwrap_or_default().exposures.into_iter().map(ended));
+        let settings = read(session.admin, &names)?;
+        for topic in &topics {
+            exposures.extend(
+                settings
+                    .get(topic.name())
+                    .into_iter()
+                    .flatten()
+                    .flat_map(|found| found.exposures(topic)),
+            );
+        }
+        if !service.versions.contains_key(&config.application_id) {
+            let completeness = Completeness::new(config, topics.clone(), exposures.clone(), move || now_ms);
+            for partition in &session.bounds(&names, Isolation::ReadUncommitted)? {
+                completeness.check_read(session.admin, partition, 0)?;
+            }
+        }
+        Ok(Self { topics, exposures })
+    }
+}
 
 /// What a topic retains.
 struct Head {

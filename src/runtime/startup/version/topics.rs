@@ -1,8 +1,8 @@
 //! What a version reads and writes, and the internal topics that it needs for that.
-use std::time::Duration;
+use std::{slice::from_ref, time::Duration};
 
 use crate::{
-    cluster::TopicInfo,
+    config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind},
     runtime::{
@@ -11,14 +11,10 @@ use crate::{
         io::retry::AttemptResult,
         shared::topology::{external_names, repartition_topics},
         startup::session::Session,
-        versions::service::{Program, versions_topic},
+        topics::Topic,
+        versions::service::Program,
     },
-    task::order::version::{journal_topic, results_topic, rows_topic},
 };
-
-const DAY_MS: i64 = 86_400_000;
-/// The room for the trailer of a record, beyond the `max.message.bytes` of its own topic.
-const TRAILER_BYTES: i32 = 1_024;
 
 fn outputs(topology: &Topology) -> Vec<String> {
     let mut topics = Vec::from_iter(external_names(
@@ -31,10 +27,7 @@ fn outputs(topology: &Topology) -> Vec<String> {
 
 /// Returns a setting of a topic that may not exist.
 fn setting(session: &mut Session<'_>, topic: &String, name: &str) -> AttemptResult<Option<String>> {
-    match session
-        .admin
-        .topic_setting(std::slice::from_ref(topic), name, REQUEST_TIMEOUT)
-    {
+    match session.admin.topic_setting(from_ref(topic), name, REQUEST_TIMEOUT) {
         Err(error) if error.is_unknown_topic() => Ok(None),
         values => Ok(values?.pop().flatten()),
     }
@@ -76,9 +69,10 @@ pub(super) fn describe(
     })
 }
 
-enum Cleanup {
-    DeleteAfter(i64),
-    CompactAfter(i64),
+/// Returns the journal that the version `owner` keeps of a source.
+pub(super) fn journal(config: &StreamsConfig, (owner, program): (&str, &Program), source: &str) -> Topic {
+    let is_table = program.source_tables.contains(source);
+    Topic::journal(config, (owner, source), program.retention_ms, is_table)
 }
 
 /// Returns the topics of a version. Fails if one has fewer partitions than the topic that it copies.
@@ -86,26 +80,18 @@ pub(super) fn own_topics(
     session: &mut Session<'_>,
     topology: &Topology,
     program: &Program,
-) -> AttemptResult<Vec<TopicInfo>> {
-    let (id, retention_ms) = (&session.config.application_id, program.retention_ms);
-    let journals = program.sources.iter().map(|source| {
-        let cleanup = match program.source_tables.contains(source) && retention_ms < i64::MAX {
-            true => Cleanup::CompactAfter(retention_ms),
-            false => Cleanup::DeleteAfter(retention_ms),
-        };
-        (journal_topic(id, source), source, cleanup)
-    });
-    let rows = program
-        .tables
-        .iter()
-        .map(|output| (rows_topic(id, output), output, Cleanup::CompactAfter(0)));
-    let mut topics = Vec::new();
-    for (name, original, cleanup) in journals.chain(rows) {
-        let topic = topic_like(session, &name, std::slice::from_ref(original), cleanup)?;
-        if (1..topic.partitions as usize).contains(&session.partitions(&[name])?.len()) {
+) -> AttemptResult<Vec<Topic>> {
+    let (config, mut topics) = (session.config, Vec::new());
+    let journals =
+        (program.sources.iter()).map(|source| (journal(config, (&config.application_id, program), source), source));
+    let rows = (program.tables.iter()).map(|output| (Topic::rows(config, output), output));
+    for (topic, original) in journals.chain(rows) {
+        let topic = sized_like(session, topic, from_ref(original))?;
+        let partitions = topic.info.partitions;
+        if (1..partitions as usize).contains(&session.partitions(from_ref(topic.name()))?.len()) {
             let message = format!(
-                "{original} has grown to {} partitions, but {} has not",
-                topic.partitions, topic.name
+                "{original} has grown to {partitions} partitions, but {} has not",
+                topic.name()
             );
             return Err(Error::new(ErrorKind::PartitionsAdded, message)
                 .advised(GROWTH_ADVICE)
@@ -113,53 +99,23 @@ pub(super) fn own_topics(
         }
         topics.push(topic);
     }
-    let results = Cleanup::DeleteAfter(retention_ms.min(7 * DAY_MS));
-    topics.push(topic_like(session, &results_topic(id), &outputs(topology), results)?);
-    topics.push(topic_like(
-        session,
-        &versions_topic(id),
-        &[],
-        Cleanup::DeleteAfter(i64::MAX),
-    )?);
+    let results = Topic::results(config, program.retention_ms);
+    topics.extend([
+        sized_like(session, results, &outputs(topology))?,
+        Topic::versions(config),
+    ]);
     Ok(topics)
 }
 
-/// Returns a topic with the highest partition count and record size of the `originals`.
-fn topic_like(
-    session: &mut Session<'_>,
-    name: &str,
-    originals: &[String],
-    cleanup: Cleanup,
-) -> AttemptResult<TopicInfo> {
+/// Gives a topic the highest partition count and record size of the `originals`.
+fn sized_like(session: &mut Session<'_>, topic: Topic, originals: &[String]) -> AttemptResult<Topic> {
     let (mut partitions, mut max_bytes) = (1, None);
     for original in originals {
-        partitions = partitions.max(session.partitions(std::slice::from_ref(original))?.len() as i32);
+        partitions = partitions.max(session.partitions(from_ref(original))?.len() as i32);
         let limit = setting(session, original, "max.message.bytes")?;
         max_bytes = max_bytes.max(limit.and_then(|bytes| bytes.parse::<i32>().ok()));
     }
-    let (policy, age, ms) = match cleanup {
-        Cleanup::DeleteAfter(i64::MAX) => ("delete", "retention.ms", -1),
-        Cleanup::DeleteAfter(ms) => ("delete", "retention.ms", ms),
-        Cleanup::CompactAfter(ms) => ("compact", "min.compaction.lag.ms", ms),
-    };
-    let (ms, max_bytes) = (
-        ms.to_string(),
-        max_bytes.map(|bytes| bytes.saturating_add(TRAILER_BYTES).to_string()),
-    );
-    let mut configs = vec![
-        ("cleanup.policy", policy),
-        (age, &ms),
-        ("message.timestamp.type", "CreateTime"),
-        ("retention.bytes", "-1"),
-        ("segment.ms", "86400000"),
-    ];
-    configs.extend(max_bytes.as_deref().map(|bytes| ("max.message.bytes", bytes)));
-    Ok(TopicInfo::new(
-        name,
-        partitions,
-        session.config.replication_factor.unwrap_or(-1),
-        &configs,
-    ))
+    Ok(topic.with_partitions(partitions).copying(max_bytes.map(i64::from)))
 }
 
 const GROWTH_ADVICE: &str = "if the state does not depend on that partition count, add the partitions with kafka-topics --alter; \

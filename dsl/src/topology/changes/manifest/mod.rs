@@ -48,6 +48,9 @@ pub struct Manifest {
     /// an entry has always been whole. Start-up finds these times, so they are not compared.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub whole_since: BTreeMap<String, i64>,
+    /// The settings through which internal topics may have lost records that are still needed. Start-up finds them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub exposures: BTreeSet<Exposure>,
     /// Removed stores whose changelogs still exist.
     pub retired: BTreeMap<String, Retired>,
     /// The text of `Topology::describe`, in an exported manifest.
@@ -92,6 +95,27 @@ pub struct Store {
 pub struct Changelog {
     pub topic: String,
     pub cleanup_policy: String,
+}
+
+/// A setting with which Kafka keeps less of an internal topic than the application needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Exposure {
+    pub topic: String,
+    pub danger: Danger,
+    pub setting: String,
+    pub value: String,
+    /// When a start first found that the topic no longer has the setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Danger {
+    Deletion,
+    Compaction,
+    /// The brokers replace the timestamps.
+    Timestamps,
 }
 
 /// What assigns the input of a store to partitions.

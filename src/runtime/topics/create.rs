@@ -1,0 +1,102 @@
+//! Creates internal topics. A cluster with a topic policy gets each one without the settings that it refuses, unless the
+//! topic requires them.
+
+use std::slice::from_ref;
+
+use super::{Topic, format_settings, repair};
+use crate::{
+    cluster::{
+        Admin, ClusterError, ErrorClass, Result, TopicInfo,
+        codes::{INVALID_CONFIG, POLICY_VIOLATION, TOPIC_ALREADY_EXISTS},
+    },
+    dsl::topology::manifest::Exposure,
+    runtime::REQUEST_TIMEOUT,
+};
+
+pub(in crate::runtime) fn is_refusal(error: &ClusterError) -> bool {
+    [INVALID_CONFIG, POLICY_VIOLATION].contains(&error.code)
+}
+
+/// Creates those `topics` that do not exist, and reads their settings back. Returns the harmful ones that remain.
+pub(in crate::runtime) fn create(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Exposure>> {
+    // An administrator may have created them for a principal that lacks the CREATE ACL.
+    let topics = missing(admin, topics)?;
+    if topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    let infos = Vec::from_iter(topics.iter().map(|topic| topic.info.clone()));
+    match admin.create_topics(&infos, REQUEST_TIMEOUT) {
+        // Each topic succeeds or fails by itself, and the error names only the first.
+        Err(error) if is_refusal(&error) || error.code == TOPIC_ALREADY_EXISTS => {
+            for topic in missing(admin, &topics)? {
+                create_with_concessions(admin, &topic)?;
+            }
+        }
+        created => created?,
+    }
+    match repair(admin, &topics) {
+        // The topics exist now. The next start reads their settings again, and so does a restore that misses records.
+        Err(error) if error.class != ErrorClass::Fatal => Ok(Vec::new()),
+        remaining => remaining,
+    }
+}
+
+fn missing(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Topic>> {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name().clone()));
+    let existing = admin.partition_counts(&names, REQUEST_TIMEOUT)?;
+    let is_missing = |topic: &&Topic| existing.iter().all(|(name, _)| name != topic.name());
+    Ok(topics.iter().filter(is_missing).cloned().collect())
+}
+
+/// A policy need not say which setting it refuses. So this tries no concession, then each alone, then more and more.
+fn create_with_concessions(admin: &mut dyn Admin, topic: &Topic) -> Result<()> {
+    let concessions = topic.concessions();
+    let growing = (2..=concessions.len()).map(|count| &concessions[..count]);
+    let mut attempts = [&[][..]]
+        .into_iter()
+        .chain(concessions.chunks(1))
+        .chain(growing)
+        .peekable();
+    while let Some(made) = attempts.next() {
+        let mut info = topic.info.clone();
+        for (name, value) in made {
+            info.configs.retain(|(own, _)| own != name);
+            info.configs
+                .extend(value.clone().map(|value| ((*name).to_owned(), value)));
+        }
+        match admin.create_topics(from_ref(&info), REQUEST_TIMEOUT) {
+            Err(error) if is_refusal(&error) && attempts.peek().is_some() => {}
+            Err(error) if is_refusal(&error) => return Err(refusal(topic, error)),
+            Err(error) if error.code == TOPIC_ALREADY_EXISTS => break,
+            created => return created.map(|()| report_omissions(topic, &info)),
+        }
+    }
+    Ok(())
+}
+
+fn report_omissions(topic: &Topic, created: &TopicInfo) {
+    let mut omitted = topic.info.configs.clone();
+    omitted.retain(|setting| !created.configs.contains(setting));
+    if !omitted.is_empty() {
+        tracing::warn!(
+            topic = topic.name(),
+            omitted = format_settings(&omitted),
+            "the cluster rejected the settings of an internal topic; created it without the optional ones"
+        );
+    }
+}
+
+fn refusal(topic: &Topic, error: ClusterError) -> ClusterError {
+    let alternative = match topic.uncompacted_ms() > 0 && topic.has_policy("compact") {
+        true => "; cleanup.policy=delete with retention.ms=-1 works too, but the topic then only grows",
+        false => "",
+    };
+    let message = format!(
+        "{}; ask the cluster administrator to allow or create the topic {} with {} partitions and {}{alternative}",
+        error.message,
+        topic.name(),
+        topic.info.partitions,
+        format_settings(&topic.settings().0),
+    );
+    ClusterError::new(ErrorClass::Fatal, error.code, message)
+}

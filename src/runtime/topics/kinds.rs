@@ -1,0 +1,276 @@
+//! The table of internal topics: the settings of each kind, and which of them it requires.
+
+use crate::{
+    cluster::{TopicInfo, TopologyDescription},
+    config::StreamsConfig,
+    dsl::{
+        engine::InternalTopic,
+        topology::{
+            HistoryPlan,
+            manifest::{self, Danger, Exposure},
+        },
+    },
+    task::order::version::{journal_topic, results_topic, rows_topic, versions_topic},
+};
+
+pub(super) const POLICY: &str = "cleanup.policy";
+pub(super) const RETENTION: &str = "retention.ms";
+pub(super) const RETENTION_BYTES: &str = "retention.bytes";
+pub(super) const LAG: &str = "min.compaction.lag.ms";
+pub(super) const TIMESTAMPS: &str = "message.timestamp.type";
+pub(super) const RECORD_BYTES: &str = "max.message.bytes";
+
+pub(super) type Configs = Vec<(String, String)>;
+
+const FOR_EVER: i64 = i64::MAX;
+const DAY_MS: i64 = 86_400_000;
+/// The room for the trailer that a version appends to a record of another topic.
+const TRAILER_BYTES: i64 = 1_024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::runtime) enum Kind {
+    Changelog,
+    Repartition,
+    History,
+    Manifest,
+    Positions,
+    Journal,
+    Rows,
+    Results,
+    Versions,
+}
+
+/// An internal topic as the application wants it.
+#[derive(Clone, Debug)]
+pub(in crate::runtime) struct Topic {
+    pub(in crate::runtime) kind: Kind,
+    pub(in crate::runtime) info: TopicInfo,
+    /// Whether results are wrong, and not merely dated later, if the brokers replace its timestamps.
+    pub(super) is_exact: bool,
+    /// The `max.message.bytes` of the topics whose records it copies.
+    pub(super) copied_bytes: Option<i64>,
+}
+
+impl Topic {
+    fn new(kind: Kind, name: &str, config: &StreamsConfig, settings: &[(&str, &str)]) -> Self {
+        Self {
+            kind,
+            info: TopicInfo::new(name, 1, config.replication_factor.unwrap_or(-1), settings),
+            is_exact: true,
+            copied_bytes: None,
+        }
+    }
+
+    /// Returns the changelogs and repartition topics. Their settings are those of Kafka Streams and of the user.
+    pub(in crate::runtime) fn of_topology(description: &TopologyDescription, is_exact: bool) -> Vec<Self> {
+        let mut topics = Vec::new();
+        for part in &description.subtopologies {
+            let changelogs = part.state_changelog_topics.iter().map(|info| (Kind::Changelog, info));
+            let repartitions = (part.repartition_source_topics.iter()).map(|info| (Kind::Repartition, info));
+            topics.extend(changelogs.chain(repartitions).map(|(kind, info)| Self {
+                kind,
+                info: info.clone(),
+                is_exact,
+                copied_bytes: None,
+            }));
+        }
+        topics
+    }
+
+    /// Retention is unlimited, as for a repartition topic. Otherwise the old timestamps would expire the records.
+    pub(in crate::runtime) fn history(config: &StreamsConfig, name: &str) -> Self {
+        let mut topic = Self::new(Kind::History, name, config, &[]);
+        topic.info.configs = InternalTopic::repartition(name, None).config;
+        topic
+    }
+
+    pub(in crate::runtime) fn manifest(config: &StreamsConfig) -> Self {
+        let name = manifest::topic(&config.application_id);
+        Self::new(Kind::Manifest, &name, config, &[(POLICY, "compact")])
+    }
+
+    /// Segments are small, because a new owner reads the whole topic, and only closed segments are compacted.
+    pub(in crate::runtime) fn positions(config: &StreamsConfig, owner: &str) -> Self {
+        let settings = [
+            (POLICY, "compact"),
+            ("segment.bytes", "52428800"),
+            ("segment.ms", "3600000"),
+        ];
+        Self::new(Kind::Positions, &HistoryPlan::positions_topic(owner), config, &settings)
+    }
+
+    /// The journal of a table keeps the last row of each key beyond the retention.
+    pub(in crate::runtime) fn journal(
+        config: &StreamsConfig,
+        (owner, source): (&str, &str),
+        retention_ms: i64,
+        is_table: bool,
+    ) -> Self {
+        let compacts = is_table && retention_ms < FOR_EVER;
+        let name = journal_topic(owner, source);
+        Self::of_version(Kind::Journal, &name, config, compacts, retention_ms)
+    }
+
+    pub(in crate::runtime) fn rows(config: &StreamsConfig, output: &str) -> Self {
+        Self::of_version(Kind::Rows, &rows_topic(&config.application_id, output), config, true, 0)
+    }
+
+    pub(in crate::runtime) fn results(config: &StreamsConfig, retention_ms: i64) -> Self {
+        let name = results_topic(&config.application_id);
+        Self::of_version(Kind::Results, &name, config, false, retention_ms.min(7 * DAY_MS))
+    }
+
+    pub(in crate::runtime) fn versions(config: &StreamsConfig) -> Self {
+        let name = versions_topic(&config.application_id);
+        Self::of_version(Kind::Versions, &name, config, false, FOR_EVER)
+    }
+
+    /// Returns a topic that compacts or else deletes its records after `age_ms`.
+    fn of_version(kind: Kind, name: &str, config: &StreamsConfig, compacts: bool, age_ms: i64) -> Self {
+        let (policy, age) = if compacts {
+            ("compact", LAG)
+        } else {
+            ("delete", RETENTION)
+        };
+        let age_ms = if age_ms == FOR_EVER { -1 } else { age_ms };
+        let settings = [
+            (POLICY, policy),
+            (age, &age_ms.to_string()),
+            (TIMESTAMPS, "CreateTime"),
+            (RETENTION_BYTES, "-1"),
+            ("segment.ms", "86400000"),
+        ];
+        Self::new(kind, name, config, &settings)
+    }
+
+    pub(in crate::runtime) fn with_partitions(mut self, partitions: i32) -> Self {
+        self.info.partitions = partitions;
+        self
+    }
+
+    /// Makes room for copies of the records of a topic with this `max.message.bytes`.
+    pub(in crate::runtime) fn copying(mut self, bytes: Option<i64>) -> Self {
+        let with_trailer = |bytes: i64| (bytes + TRAILER_BYTES).min(i32::MAX.into()).to_string();
+        (self.info.configs).extend(bytes.map(|bytes| (RECORD_BYTES.to_owned(), with_trailer(bytes))));
+        self.copied_bytes = bytes;
+        self
+    }
+
+    pub(in crate::runtime) fn name(&self) -> &String {
+        &self.info.name
+    }
+
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        let found = self.info.configs.iter().find(|(own, _)| own == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn has_policy(&self, policy: &str) -> bool {
+        self.setting(POLICY).is_some_and(|own| own.contains(policy))
+    }
+
+    fn millis(&self, name: &str) -> i64 {
+        match self.setting(name).and_then(|ms| ms.parse().ok()) {
+            Some(..0) => FOR_EVER,
+            ms => ms.unwrap_or(0),
+        }
+    }
+
+    /// Returns how long retention must not delete a record.
+    pub(super) fn undeleted_ms(&self) -> i64 {
+        match self.has_policy("delete") {
+            true => self.millis(RETENTION),
+            false => FOR_EVER,
+        }
+    }
+
+    /// Returns how long compaction must not remove a record.
+    pub(super) fn uncompacted_ms(&self) -> i64 {
+        // In a changelog that is not compacted, each key is unique.
+        match self.has_policy("compact") || self.kind == Kind::Changelog {
+            true => self.millis(LAG),
+            false => FOR_EVER,
+        }
+    }
+
+    /// Whether its records carry event time as their timestamps. Other topics have it in a trailer, or need none.
+    pub(super) fn has_event_time(&self) -> bool {
+        matches!(
+            self.kind,
+            Kind::Changelog | Kind::Repartition | Kind::History | Kind::Rows
+        ) && self.setting(TIMESTAMPS) == Some("CreateTime")
+    }
+
+    /// Whether state is rebuilt from all that it retains. The reader of any other topic knows its offset, and fails if
+    /// that has been deleted.
+    pub(super) fn is_read_from_start(&self) -> bool {
+        self.kind == Kind::Changelog || (self.has_policy("compact") && self.kind != Kind::Manifest)
+    }
+
+    /// Whether results would be wrong from the first record, or the topic would refuse the markers of an ordered topology.
+    pub(super) fn cannot_run_with(&self, danger: Danger) -> bool {
+        let is_fatal = matches!(
+            (self.kind, danger),
+            (Kind::Repartition | Kind::History, Danger::Timestamps) | (Kind::Repartition, Danger::Compaction)
+        );
+        is_fatal && self.is_exact
+    }
+
+    fn requires(&self, name: &str) -> bool {
+        match name {
+            POLICY | RETENTION => true,
+            RETENTION_BYTES => self.has_policy("delete"),
+            LAG => self.uncompacted_ms() > 0,
+            TIMESTAMPS => self.has_event_time(),
+            _ => self.kind == Kind::Changelog && (name == RECORD_BYTES || name.starts_with("message.timestamp.")),
+        }
+    }
+
+    /// Returns the settings that the topic requires, and those that it only prefers.
+    pub(in crate::runtime) fn settings(&self) -> (Configs, Configs) {
+        let mut all = self.info.configs.clone();
+        // The topic is created with the brokers' default, which is nearly always this.
+        if self.has_policy("delete") && self.setting(RETENTION_BYTES).is_none() {
+            all.push((RETENTION_BYTES.to_owned(), "-1".to_owned()));
+        }
+        all.sort();
+        all.into_iter().partition(|(name, _)| self.requires(name))
+    }
+
+    /// Returns what to give up if the cluster refuses the topic, least important first. Each entry is a setting, and the
+    /// value to ask for instead, if any.
+    pub(super) fn concessions(&self) -> Vec<(&str, Option<String>)> {
+        let names = self.info.configs.iter().map(|(name, _)| name.as_str());
+        let is_default = |name| name == RETENTION_BYTES && self.setting(name) == Some("-1");
+        let optional = names.filter(|name| *name != RECORD_BYTES && (!self.requires(name) || is_default(name)));
+        let mut all = Vec::from_iter(optional.map(|name| (name, None)));
+        if let Some(bytes) = self.copied_bytes {
+            all.extend([(RECORD_BYTES, Some(bytes.to_string())), (RECORD_BYTES, None)]);
+        }
+        // A versioned store works without the lag for as long as it has its local state.
+        all.extend((self.kind == Kind::Changelog && self.requires(LAG)).then_some((LAG, None)));
+        all
+    }
+
+    /// Returns how long a reader needs a record. A changelog asks for a day more than that.
+    pub(super) fn needed_ms(&self, danger: Danger) -> i64 {
+        let wanted_ms = match danger {
+            Danger::Deletion if !self.is_read_from_start() => 0,
+            Danger::Deletion | Danger::Timestamps => self.undeleted_ms(),
+            Danger::Compaction => self.uncompacted_ms(),
+        };
+        let has_margin = self.kind == Kind::Changelog && (DAY_MS + 1..FOR_EVER).contains(&wanted_ms);
+        wanted_ms - i64::from(has_margin) * DAY_MS
+    }
+
+    /// Whether a setting that has been found can have removed records that a reader needs at `now_ms`.
+    pub(in crate::runtime) fn is_harmed_by(&self, exposure: &Exposure, now_ms: i64) -> bool {
+        let needed_ms = self.needed_ms(exposure.danger);
+        let kept_ms = match &*exposure.setting {
+            RETENTION | LAG => exposure.value.parse().unwrap_or(0),
+            _ => 0,
+        };
+        let is_recent = exposure.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < needed_ms);
+        exposure.topic == *self.name() && kept_ms < needed_ms && is_recent
+    }
+}

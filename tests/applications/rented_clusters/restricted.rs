@@ -1,0 +1,143 @@
+//! An in-process cluster with a topic policy and ACLs.
+
+use std::{sync::Arc, time::Duration};
+
+use millstream::{
+    cluster::{
+        self, Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Isolation,
+        Producer, ProducerConfig, TopicId, TopicInfo, TopicPartition, Waker, classic::ClassicMember,
+    },
+    prelude::MemoryCluster,
+};
+
+#[derive(Clone, Copy)]
+pub(super) struct Rules {
+    /// Whether the policy allows a setting with a value.
+    pub(super) allows: fn(&str, &str) -> bool,
+    pub(super) may_create: bool,
+    pub(super) may_alter: bool,
+    pub(super) may_describe: bool,
+}
+
+pub(super) const FREE: Rules = Rules {
+    allows: |_, _| true,
+    may_create: true,
+    may_alter: true,
+    may_describe: true,
+};
+pub(super) const FIXED: Rules = Rules {
+    may_alter: false,
+    ..FREE
+};
+pub(super) const SERVERLESS: Rules = Rules {
+    allows: serverless,
+    ..FREE
+};
+
+/// The topic settings of Amazon MSK Serverless.
+fn serverless(name: &str, value: &str) -> bool {
+    let editable = [
+        "cleanup.policy",
+        "compression.type",
+        "message.timestamp.type",
+        "retention.bytes",
+        "retention.ms",
+    ];
+    editable.contains(&name) || (name == "max.message.bytes" && value.parse::<i64>().unwrap() <= 8 << 20)
+}
+
+#[derive(Clone)]
+pub(super) struct Restricted(pub(super) MemoryCluster, pub(super) Rules);
+struct RestrictedAdmin(Box<dyn Admin>, Rules);
+
+impl Cluster for Restricted {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> cluster::Result<Box<dyn Consumer>> {
+        self.0.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> cluster::Result<Box<dyn Producer>> {
+        self.0.producer(config, waker)
+    }
+    fn group(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> cluster::Result<Box<dyn GroupClient>> {
+        self.0.group(client, group, waker)
+    }
+    fn classic_member(
+        &self,
+        client: &str,
+        group: &str,
+        waker: Arc<dyn Waker>,
+    ) -> cluster::Result<Box<dyn ClassicMember>> {
+        self.0.classic_member(client, group, waker)
+    }
+    fn admin(&self, client: &str) -> cluster::Result<Box<dyn Admin>> {
+        Ok(Box::new(RestrictedAdmin(self.0.admin(client)?, self.1)))
+    }
+    fn group_admin(&self, client: &str) -> cluster::Result<Option<Box<dyn GroupAdmin>>> {
+        self.0.group_admin(client)
+    }
+}
+
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&mut self, $($argument: $type,)* timeout: Duration) -> cluster::Result<$result> {
+            self.0.$name($($argument,)* timeout)
+        })*
+    };
+}
+
+impl Admin for RestrictedAdmin {
+    forward! {
+        cluster_id() -> Option<String>;
+        topics() -> Vec<String>;
+        topic_ids(topics: &[String]) -> Vec<Option<TopicId>>;
+        partition_counts(topics: &[String]) -> Vec<(String, i32)>;
+        delete_topics(topics: &[String]) -> ();
+        offsets(partitions: &[TopicPartition], isolation: Isolation) -> Vec<(i64, i64)>;
+        offsets_since(partitions: &[TopicPartition], since_ms: i64) -> Vec<Option<i64>>;
+        delete_records(below: &[(TopicPartition, i64)]) -> ();
+    }
+
+    fn topic_setting(
+        &mut self,
+        topics: &[String],
+        name: &str,
+        timeout: Duration,
+    ) -> cluster::Result<Vec<Option<String>>> {
+        let values = self.0.topic_setting(topics, name, timeout)?.into_iter();
+        Ok(values.map(|value| value.filter(|_| self.1.may_describe)).collect())
+    }
+
+    fn set_topic_configs(
+        &mut self,
+        topic: &str,
+        configs: &[(String, String)],
+        timeout: Duration,
+    ) -> cluster::Result<()> {
+        self.check(self.1.may_alter, topic, configs)?;
+        self.0.set_topic_configs(topic, configs, timeout)
+    }
+
+    /// As in Kafka, each topic succeeds or fails by itself.
+    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> cluster::Result<()> {
+        let create = |topic: &TopicInfo| {
+            self.check(self.1.may_create, &topic.name, &topic.configs)?;
+            self.0.create_topics(std::slice::from_ref(topic), timeout)
+        };
+        Vec::from_iter(topics.iter().map(create)).into_iter().collect()
+    }
+}
+
+impl RestrictedAdmin {
+    /// The refusal of a policy does not name the setting.
+    fn check(&self, has_acl: bool, topic: &str, configs: &[(String, String)]) -> cluster::Result<()> {
+        let (code, name) = match configs.iter().all(|(name, value)| (self.1.allows)(name, value)) {
+            _ if !has_acl => (29, "TOPIC_AUTHORIZATION_FAILED"),
+            false => (44, "POLICY_VIOLATION"),
+            true => return Ok(()),
+        };
+        Err(ClusterError::new(
+            ErrorClass::Fatal,
+            code,
+            format!("topic {topic}: {name}"),
+        ))
+    }
+}

@@ -1,0 +1,259 @@
+//! Internal topics exist with settings that lose records.
+
+use millstream::TopologyChanges;
+
+use super::{
+    in_advance::{planned_topics, required},
+    *,
+};
+use crate::support::{delete_topic, set_topic_config};
+
+const TOTALS: &str = "v1-totals-changelog";
+const VERSIONS: &str = "v1-millstream-versions";
+
+/// Runs `totals` with a changelog that has the default policy, and lets its first record expire.
+async fn with_expired_changelog(rules: Rules) -> Site {
+    let site = Site::new(rules, &["in", "out"]);
+    site.topic(TOTALS, &[("retention.ms", "1000")]);
+    site.write("in", &[("a", 100, ago(HOUR))]);
+    site.run(site.app("v1"), totals()).await.unwrap();
+    site.clean_logs().await;
+    site.write("in", &[("a", 1, ago(0))]);
+    site
+}
+
+#[tokio::test]
+async fn a_changelog_with_the_default_policy_is_repaired() {
+    let site = with_expired_changelog(FREE).await;
+    assert_eq!(site.setting(TOTALS, "cleanup.policy").unwrap(), "compact");
+    site.app("v1").clean_up().unwrap();
+    site.run(site.app("v1"), totals()).await.unwrap();
+    assert_eq!(site.values("out"), [100, 101]);
+}
+
+#[tokio::test]
+async fn a_changelog_whose_policy_is_fixed_gets_unlimited_retention() {
+    let allows = |name: &str, value: &str| name != "cleanup.policy" || value != "compact";
+    let site = Site::new(Rules { allows, ..FREE }, &["in", "out"]);
+    site.topic("v1-millstream-manifest", &[("cleanup.policy", "compact")]);
+    site.topic(TOTALS, &[]);
+    site.run(site.app("v1"), totals()).await.unwrap();
+    assert_eq!(site.setting(TOTALS, "retention.ms").unwrap(), "-1");
+}
+
+#[cfg(feature = "rocksdb")]
+#[tokio::test]
+async fn local_state_continues_without_its_changelog() {
+    let site = with_expired_changelog(FIXED).await;
+    site.run(site.app("v1"), totals()).await.unwrap();
+    assert_eq!(site.values("out"), [100, 101]);
+}
+
+#[tokio::test]
+async fn a_restore_from_an_expired_changelog_is_refused_also_after_its_repair() {
+    let mut site = with_expired_changelog(FIXED).await;
+    site.app("v1").clean_up().unwrap();
+    site.rules = FREE;
+    drop(
+        site.app("v1")
+            .start_on(site.client(), totals())
+            .await
+            .unwrap()
+            .close(CloseOptions::default())
+            .await,
+    );
+    assert_eq!(site.setting(TOTALS, "cleanup.policy").unwrap(), "compact");
+    assert_refused(site.run(site.app("v1"), totals()).await, "cleanup.policy=delete");
+    assert_eq!(site.values("out"), [100]);
+
+    let accepting = site.app("v1").topology_changes(TopologyChanges::Always);
+    site.run(accepting, totals()).await.unwrap();
+    site.app("v1").clean_up().unwrap();
+    site.write("in", &[("a", 1, ago(0))]);
+    site.run(site.app("v1"), totals()).await.unwrap();
+    assert_eq!(site.values("out"), [100, 1, 2]);
+}
+
+#[tokio::test]
+async fn a_restore_from_an_expired_changelog_is_refused_without_the_acl_for_settings() {
+    let site = with_expired_changelog(Rules {
+        may_describe: false,
+        ..FIXED
+    })
+    .await;
+    let plan = site
+        .app("v1")
+        .dry_run_on(site.client(), totals())
+        .await
+        .unwrap()
+        .to_string();
+    assert_eq!(plan.matches("cannot be read").count(), 1, "{plan}");
+    site.app("v1").clean_up().unwrap();
+    assert_refused(site.run(site.app("v1"), totals()).await, "DESCRIBE_CONFIGS");
+}
+
+#[tokio::test]
+async fn an_expired_changelog_is_not_moved_to_more_partitions() {
+    let site = with_expired_changelog(FIXED).await;
+    site.cluster.add_partitions("in", 2).unwrap();
+    let moved = site.run(site.app("v2").move_state_from("v1"), totals()).await;
+    assert_refused(moved, "cleanup.policy=delete");
+}
+
+#[tokio::test]
+async fn a_service_survives_the_expiry_of_all_but_its_last_record() {
+    let site = Site::new(FIXED, &["in", "out"]);
+    let (v1, v2) = (
+        || site.app("v1").journal(days(35)),
+        || site.app("v2").journal(days(35)).follow("v1"),
+    );
+    site.write("in", &[("a", 100, ago(HOUR))]);
+    site.run(v1(), totals()).await.unwrap();
+    site.run(v2(), totals()).await.unwrap();
+    let first_record = |topic| (millstream::cluster::TopicPartition::new(topic, 0), 1);
+    crate::support::delete_records(&site.cluster, &[VERSIONS, "v2-millstream-versions"].map(first_record));
+    let _old = site.up(v1(), totals()).await.unwrap();
+    let new = site.up(v2(), totals()).await.unwrap();
+    site.promote("v2").await.unwrap();
+    site.write("in", &[("a", 1, ago(0))]);
+    stop(new).await.unwrap();
+    assert_eq!(site.values("out"), [100, 101]);
+}
+
+#[tokio::test]
+async fn a_service_whose_record_has_expired_starts_again_as_the_manual_says() {
+    let site = Site::new(FREE, &["in", "out"]);
+    let version = |id| site.app(id).journal(days(35));
+    site.write("in", &[("a", 100, ago(HOUR))]);
+    let old = site.up(version("v1"), totals()).await.unwrap();
+    let new = site.up(version("v2").follow("v1"), totals()).await.unwrap();
+    site.promote("v2").await.unwrap();
+    stop(new).await.unwrap();
+    stop(old).await.unwrap();
+    set_topic_config(&site.cluster, VERSIONS, "retention.ms", "1");
+    site.clean_logs().await;
+    for id in ["v1", "v2"] {
+        assert_refused(
+            site.run(version(id), totals()).await,
+            "retention has deleted the record",
+        );
+    }
+
+    delete_topic(&site.cluster, "v2-millstream-versions");
+    site.write("in", &[("a", 10, ago(0))]);
+    let _live = site.up(version("v2"), totals()).await.unwrap();
+    let next = site.up(version("v3").follow("v2"), totals()).await.unwrap();
+    site.promote("v3").await.unwrap();
+    site.write("in", &[("a", 1, ago(0))]);
+    stop(next).await.unwrap();
+    assert_eq!(site.values("out"), [100, 110, 111]);
+}
+
+/// Has a versioned table, a repartition, a total and a window. Both outputs are the sum of all bills.
+fn shop() -> Topology {
+    exact(|builder| {
+        let prices = builder.table_with::<String, i64>("prices", Materialized::named("prices").versioned(days(1)));
+        let bills = builder
+            .stream::<String, i64>("orders")
+            .join(&prices, |pieces, price| pieces * price);
+        let all = bills.group_by_with(|_, _| "all".to_owned(), Grouped::named("all"));
+        all.reduce_with(|sum, cents| sum + cents, "totals")
+            .to_stream()
+            .to("out");
+        let century = all.windowed_by(TimeWindows::of(days(36_500)).grace(days(1)));
+        let sums = century.reduce_with(|sum, cents| sum + cents, "sums").to_stream();
+        sums.map(|window, sum| (window.key.clone(), sum.unwrap_or(0)))
+            .to("sums");
+    })
+}
+
+fn shop_site(rules: Rules) -> Site {
+    let site = Site::new(rules, &["prices", "orders", "sums"]);
+    site.topic("out", &[("cleanup.policy", "compact")]);
+    site
+}
+
+/// Restores `shop`, follows it and promotes the follower, with retention and compaction before each step.
+async fn restore_and_promote(site: &Site) -> Result<(), String> {
+    let version = |id| site.app(id).journal(days(35));
+    site.write("prices", &[("tea", 3, ago(4 * HOUR)), ("tea", 5, ago(2 * HOUR))]);
+    site.write("orders", &[("tea", 10, ago(3 * HOUR))]);
+    site.run(version("v1"), shop()).await?;
+    site.clean_logs().await;
+    version("v1").clean_up().unwrap();
+    site.write("orders", &[("tea", 1, ago(3 * HOUR))]);
+    let _old = site.up(version("v1"), shop()).await?;
+    assert_eq!([site.values("out").pop(), site.values("sums").pop()], [Some(33); 2]);
+    site.clean_logs().await;
+    let new = site.up(version("v2").follow("v1"), shop()).await?;
+    site.clean_logs().await;
+    site.promote("v2").await?;
+    assert_eq!(site.values("out").pop(), Some(33));
+    site.write("orders", &[("tea", 100, ago(0))]);
+    stop(new).await?;
+    assert_eq!([site.values("out").pop(), site.values("sums").pop()], [Some(533); 2]);
+    Ok(())
+}
+
+/// Creates a topic as planned, but with one wrong setting. Results are right, or else there must be no way to repair it.
+async fn check_wrong_setting(rules: Rules, (name, topic): (&str, &serde_json::Value), setting: &str) {
+    let mut settings = required(topic);
+    let policy = topic["required"]["cleanup.policy"].as_str().unwrap();
+    settings.extend_from_slice(match setting {
+        "cleanup.policy" if policy == "compact" => &[("cleanup.policy", "delete"), ("retention.ms", "1")],
+        "cleanup.policy" => &[("cleanup.policy", "compact")],
+        "retention.ms" => &[("retention.ms", "1")],
+        "retention.bytes" => &[("retention.bytes", "1")],
+        "min.compaction.lag.ms" => &[("min.compaction.lag.ms", "0")],
+        "message.timestamp.type" => &[("message.timestamp.type", "LogAppendTime")],
+        other => panic!("no wrong value for {other}"),
+    });
+    let site = shop_site(rules);
+    site.topic(name, &settings);
+    if let Err(error) = restore_and_promote(&site).await {
+        let causes = [setting, "retention has deleted", "the journal lacks", "compacted topic"];
+        assert!(
+            !rules.may_alter && causes.iter().any(|cause| error.contains(cause)),
+            "{name}: {error}"
+        );
+    }
+}
+
+async fn check_wrong_settings(selects: fn(&str, &str) -> bool) {
+    let site = shop_site(FREE);
+    let topics = planned_topics(&site, site.app("v1").journal(days(35)), shop()).await;
+    let mut checks = Vec::new();
+    for topic in &topics {
+        // Only the follower's rows and results are read.
+        let is_followers = topic["kind"] == "rows" || topic["kind"] == "results";
+        let name = topic["name"]
+            .as_str()
+            .unwrap()
+            .replacen("v1", if is_followers { "v2" } else { "v1" }, 1);
+        for (setting, _) in required(topic)
+            .into_iter()
+            .filter(|(setting, _)| selects(&name, setting))
+        {
+            checks.extend([FREE, FIXED].map(|rules| (rules, name.clone(), topic, setting)));
+        }
+    }
+    assert!(!checks.is_empty());
+    let checks = futures::stream::iter(&checks);
+    futures::StreamExt::for_each_concurrent(checks, 8, |(rules, name, topic, setting)| {
+        check_wrong_setting(*rules, (name, topic), setting)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_journal_that_is_compacted_at_once_gives_no_wrong_follower() {
+    check_wrong_settings(|name, setting| name == "v1-millstream-journal-prices" && setting == "min.compaction.lag.ms")
+        .await;
+}
+
+mod extended {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_wrong_setting_of_any_topic_gives_a_wrong_result() {
+        super::check_wrong_settings(|_, _| true).await;
+    }
+}
