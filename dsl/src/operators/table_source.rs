@@ -12,7 +12,7 @@ use crate::{
     operators::implicit_repartition,
     options::Materialized,
     serde::{OptionSerde, SharedSerde},
-    stream::{Consumed, ExtractInput, KStream, StreamsBuilder, TimestampExtractor, factory, source_factory},
+    stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
     table::{
         KTable, PlannedStore,
         output::{Forwarder, OpenRows, Rows, RowsPlan, Scratch, ScratchCell},
@@ -180,11 +180,11 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         let name = builder.name_consuming_index(consumed.name.name(), SOURCE);
         let (key, value) = consumed.serdes(&name, builder);
         let planned = materialized.plan(builder, &store, Some(&key), Some(&value));
-        let make_source = source_factory::<Option<K>, Option<V>>(
-            Arc::new(OptionSerde::new(key.clone())),
-            Arc::new(OptionSerde::new(value.clone())),
-            nullable_extractor(consumed, &key, &value),
-        );
+        let is_custom = matches!(consumed.extractor, TimestampExtractor::Custom(_));
+        if consumed.tombstone_time.is_some() && !is_custom && !consumed.is_global {
+            builder.violation(&name, "tombstone_time requires event_time or another custom extractor");
+        }
+        let make_source = consumed.table_source(&key, &value);
         Self {
             store,
             source,
@@ -192,7 +192,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
             key,
             value,
             planned,
-            make_source: consumed.configure(make_source),
+            make_source,
         }
     }
 }
@@ -317,47 +317,6 @@ impl StreamsBuilder {
             sources,
             queryable: materialized.name.clone(),
             view,
-        }
-    }
-}
-
-/// Adapts a table's timestamp extractor to nullable keys and values. If the key or value is null and its type cannot
-/// represent null, the extractor is not called, and the record's own timestamp is used. That is another clock than the
-/// extractor's, so a sorted table uses the partition time, which keeps a tombstone after all earlier rows.
-fn nullable_extractor<K: 'static, V: 'static>(
-    consumed: &Consumed<K, V>,
-    key: &SharedSerde<K>,
-    value: &SharedSerde<V>,
-) -> TimestampExtractor<Option<K>, Option<V>> {
-    let (key_serde, value_serde) = (key.clone(), value.clone());
-    let is_sorted = consumed.sort_bound.is_some();
-    match consumed.extractor.clone() {
-        TimestampExtractor::Record => TimestampExtractor::Record,
-        TimestampExtractor::LogAndSkip => TimestampExtractor::LogAndSkip,
-        TimestampExtractor::PartitionTime => TimestampExtractor::PartitionTime,
-        TimestampExtractor::WallClock => TimestampExtractor::WallClock,
-        TimestampExtractor::Custom(f) => {
-            TimestampExtractor::custom(move |input: ExtractInput<'_, Option<K>, Option<V>>| {
-                let no_key = if input.key.is_none() { key_serde.null() } else { None };
-                let no_value = if input.value.is_none() {
-                    value_serde.null()
-                } else {
-                    None
-                };
-                match (
-                    input.key.as_ref().or(no_key.as_ref()),
-                    input.value.as_ref().or(no_value.as_ref()),
-                ) {
-                    (Some(key), Some(value)) => f(ExtractInput {
-                        key,
-                        value,
-                        timestamp: input.timestamp,
-                        partition_time: input.partition_time,
-                    }),
-                    _ if is_sorted => input.partition_time.max(0),
-                    _ => input.timestamp,
-                }
-            })
         }
     }
 }

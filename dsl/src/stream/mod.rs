@@ -14,6 +14,7 @@ mod sink;
 mod sorting;
 mod source;
 mod timestamps;
+mod tombstones;
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -79,6 +79,7 @@ pub struct Consumed<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
+    pub(crate) tombstone_time: Option<super::timestamps::Custom<K, ()>>,
     /// Whether a panic of the extractor goes to a handler. See `extractor_panics.rs` for the default.
     pub(crate) routes_extractor_panics: Option<bool>,
     pub(crate) max_ahead: Option<std::time::Duration>,
@@ -101,6 +102,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             key: None,
             value: None,
             extractor: TimestampExtractor::default(),
+            tombstone_time: None,
             routes_extractor_panics: None,
             max_ahead: None,
             sort_bound: None,
@@ -163,7 +165,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         Self::from_topics(SourceTopics::Pattern(pattern.into()))
     }
     /// Sets the timestamp extractor, which defines event time for windows and joins. Default: the record timestamp,
-    /// which must not be negative. Global stores and unversioned global tables ignore the extractor.
+    /// which must not be negative. Global stores and unversioned global tables ignore the extractor. A custom one is not
+    /// called for the tombstones of a table: see [`tombstone_time`](Self::tombstone_time).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -13,7 +13,7 @@ pub struct ExtractInput<'a, K, V> {
     pub partition_time: i64,
 }
 
-type Custom<K, V> = Arc<dyn Fn(ExtractInput<'_, K, V>) -> i64 + Send + Sync>;
+pub(crate) type Custom<K, V> = Arc<dyn Fn(ExtractInput<'_, K, V>) -> i64 + Send + Sync>;
 
 /// The source of a record's event time. Kafka Streams: `TimestampExtractor`.
 #[derive(Default)]
