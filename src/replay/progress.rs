@@ -27,8 +27,8 @@ pub struct Report {
     pub skipped: u64,
     /// The results that were not written, because their topic has no output or because the output omitted them.
     pub left_out: u64,
-    /// The rows that were behind their partition, although an operator depends on their order. It is not displayed,
-    /// because a warning for each source gives the number, and the `sort_within` that would have covered them.
+    /// The rows that were behind their partition by more than `sort_within`, or without it although an operator depends on
+    /// their order. It is not displayed, because a warning names each such source and the bound that would have covered it.
     pub out_of_order: u64,
     /// The duration of the replay.
     pub elapsed: Duration,

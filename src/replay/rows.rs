@@ -45,7 +45,8 @@ pub enum RowOrder {
     Sorted,
     /// The rows are sorted by time before they are processed. Rows with equal times keep their order.
     Sort,
-    /// The rows are processed in the order in which they are read, so some may be late.
+    /// The rows are processed in the order in which they are read, so some may be late. A warm start sorts the history of
+    /// a source with `sort_within` completely.
     Arrival,
 }
 

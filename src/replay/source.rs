@@ -59,6 +59,8 @@ pub(crate) struct SourceProgress {
     /// The rows read so far, including skipped ones.
     pub(crate) read: AtomicU64,
     pub(crate) skipped: AtomicU64,
+    /// The rows that came too late for `Consumed::sort_within`.
+    pub(crate) beyond_bound: AtomicU64,
     /// The rows that the sorter has passed on.
     pub(crate) delivered: AtomicU64,
     /// The fraction of the input that has been read, in millionths, or 0 if it is unknown.
@@ -151,6 +153,7 @@ impl Source {
             read += 1;
         }
         self.publish_progress(read, progress)?;
+        progress.beyond_bound.store(reader.beyond_bound, Relaxed);
         progress.times.get_or_init(|| reader.times.0..=reader.times.1);
         progress.millionths.store(1_000_000, Relaxed);
         sorter.drain(&mut deliver)
@@ -195,6 +198,9 @@ struct Reader {
     order: RowOrder,
     /// The argument of `Consumed::sort_within`, or zero.
     bound_ms: i64,
+    /// Also true for a bound of zero.
+    is_sorted: bool,
+    beyond_bound: u64,
     /// The last valid event time, or in a sorted input the highest.
     time: i64,
     /// In a warm start, the lowest and the highest event time.
@@ -224,11 +230,8 @@ impl Reader {
         if settings.cut_over.is_none() {
             source.topology.reject_misplaced(&mut graph, |_| settings.partitions);
         }
-        let bound_ms = source
-            .topology
-            .order_plan()
-            .sort_bound(&source.declared)
-            .map_or(0, millis);
+        let bound = source.topology.order_plan().sort_bound(&source.declared);
+        let (bound_ms, is_sorted) = (bound.map_or(0, millis), bound.is_some());
         let stamps = |partition| {
             (
                 SourceStamps::new(settings.rank, partition, settings.now_ms).sorted_within(bound_ms),
@@ -237,8 +240,14 @@ impl Reader {
         };
         Ok(Self {
             graph,
-            order: source.input.order(),
+            order: match source.input.order() {
+                // All of a history is known before its first row is processed, so none has to be late.
+                RowOrder::Arrival if is_sorted && settings.cut_over.is_some() => RowOrder::Sort,
+                order => order,
+            },
             bound_ms,
+            is_sorted,
+            beyond_bound: 0,
             time: -1,
             times: (i64::MAX, -1),
             partitions: (0..settings.partitions).map(stamps).collect(),
@@ -297,11 +306,13 @@ impl Reader {
                 time
             };
         }
+        let stamp = match self.order {
+            RowOrder::Arrival => stamps.in_arrival_order(time.max(row.clock.unwrap_or(time))),
+            _ => stamps.in_time_order(stamp_time),
+        };
+        self.beyond_bound += u64::from(self.is_sorted && (0..stamp.time()).contains(&time));
         Ok(Some(NewRow {
-            stamp: match self.order {
-                RowOrder::Arrival => stamps.in_arrival_order(time.max(row.clock.unwrap_or(time))),
-                _ => stamps.in_time_order(stamp_time),
-            },
+            stamp,
             timestamp: row.timestamp,
             partition: row.partition,
             writer: WRITER,

@@ -219,7 +219,8 @@ impl Core {
     pub(super) fn out_of_order_records(&self) -> u64 {
         let mut disorder = self.disorder.borrow_mut();
         disorder.collect(&self.graph, Duration::ZERO);
-        disorder.records()
+        let sorting = self.sorting.as_ref();
+        disorder.records() + sorting.map_or(0, |sorting| sorting.borrow().late_records)
     }
 
     /// Warns about disorder. Call it when the input has ended, so that the advice covers all of it.
@@ -273,9 +274,10 @@ impl Core {
 
     fn process_sorted(&self, sorting: &RefCell<Sorting>) -> Result<()> {
         loop {
-            let Some((source, record, timestamp)) = sorting.borrow_mut().pop() else {
+            let Some((time, (source, record, timestamp))) = sorting.borrow_mut().pop() else {
                 return Ok(());
             };
+            self.graph.note_sorted_until(source, time);
             with_raw(&record, |raw| self.process(source, raw, timestamp, false))?;
             self.after_step()?;
             self.run_ready_work()?;

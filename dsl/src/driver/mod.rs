@@ -724,7 +724,8 @@ impl TopologyTestDriver {
     }
 
     /// Returns the number of input records that were behind an earlier record of their topic, although an operator depends on
-    /// their order. A grace period that covers the difference excuses them.
+    /// their order. A grace period that covers the difference excuses them. With `sort_within`, every record that came
+    /// too late to be sorted counts, as in an application.
     ///
     /// A warning for each source gives the `sort_within` that would have covered them. It is logged by
     /// [`finish`](Self::finish), or when the driver is closed or dropped.

@@ -14,6 +14,8 @@ use crate::{
 struct Source {
     /// Zero if the source is not sorted.
     bound_ms: i64,
+    /// Also true for a bound of zero.
+    is_sorted: bool,
     /// Breaks ties between sources.
     rank: Option<usize>,
     newest_ms: i64,
@@ -30,6 +32,8 @@ pub(super) struct Sorting {
     sources: Vec<Source>,
     /// By time, source rank and offset.
     held: BTreeMap<(i64, Option<usize>, i64), Held>,
+    /// The number of records that came too late to be sorted.
+    pub(super) late_records: u64,
 }
 
 impl Sorting {
@@ -38,6 +42,7 @@ impl Sorting {
         let plan = topology.order_plan();
         let source = |topic| Source {
             bound_ms: plan.sort_bound(topic).map_or(0, whole_millis),
+            is_sorted: plan.sort_bound(topic).is_some(),
             rank: plan.sources.iter().position(|source| source == topic),
             newest_ms: -1,
             complete_ms: -1,
@@ -46,6 +51,7 @@ impl Sorting {
         (!plan.sort_bounds.is_empty()).then(|| Self {
             sources: graph.sources().iter().map(source).collect(),
             held: BTreeMap::new(),
+            late_records: 0,
         })
     }
 
@@ -58,6 +64,7 @@ impl Sorting {
         let source = &mut self.sources[index.0 as usize];
         (source.newest_ms, source.active_ms) = (source.newest_ms.max(timestamp), wall_ms);
         source.complete_ms = source.complete_ms.max(source.newest_ms.saturating_sub(source.bound_ms));
+        self.late_records += u64::from(source.is_sorted && (0..source.complete_ms).contains(&timestamp));
         let position = (timestamp.max(source.complete_ms), source.rank, record.offset);
         self.held.insert(position, (index, record, timestamp));
     }
@@ -76,8 +83,8 @@ impl Sorting {
         }
     }
 
-    /// Removes the next record that need not wait any longer.
-    pub(super) fn pop(&mut self) -> Option<Held> {
+    /// Removes the next record that need not wait any longer. Returns it with the time of its place in the order.
+    pub(super) fn pop(&mut self) -> Option<(i64, Held)> {
         let first = self.held.first_entry()?;
         let (time, rank, _) = *first.key();
         // A source that was declared earlier can still deliver a record with the time of its own watermark.
@@ -85,6 +92,6 @@ impl Sorting {
             let is_open = source.rank < rank && source.complete_ms == source.newest_ms.saturating_sub(source.bound_ms);
             source.bound_ms == 0 || time < source.complete_ms || (time == source.complete_ms && !is_open)
         };
-        (time < 0 || self.sources.iter().all(is_past)).then(|| first.remove())
+        (time < 0 || self.sources.iter().all(is_past)).then(|| (time, first.remove()))
     }
 }

@@ -175,38 +175,48 @@ fn a_replay_counts_and_warns_once_for_all_partitions() {
     assert_eq!(run(RowOrder::Sort), (0, Vec::new()));
 }
 
-fn sorted(bound_ms: u64) -> Topology {
-    let source = Consumed::<String, i64>::topic("in").sort_within(millis(bound_ms));
-    exact(|b| unconfirmed_payments(&b.stream(source)).to("out"))
+/// Returns the count of the driver, a replay and an application, and the advice of the first two.
+async fn beyond_bound(topology: Topology, times: &[i64]) -> ([u64; 3], Vec<String>) {
+    let rows = Vec::from_iter(times.iter().map(|time| ("ann".to_owned(), 1_i64, START + time)));
+    let mut counts = [0; 3];
+    let lines = capture_warnings(|| {
+        let driver = TopologyTestDriver::new(&topology).unwrap();
+        pipe(&driver, "in", times);
+        driver.finish().unwrap();
+        counts[0] = driver.out_of_order_records();
+        let input = MemoryInput::new(rows.clone()).row_order(RowOrder::Arrival);
+        let replay = Replay::new(&topology).state_in_memory(true).input("in", input);
+        counts[1] = replay.run().unwrap().out_of_order;
+    });
+    let env = TestEnv::new(&["in", "out"], 1);
+    env.write("in", rows);
+    let app = env.start(env.app(), topology).await;
+    app.finish(env.time_left()).await.unwrap();
+    counts[2] = app.metrics().records_out_of_order;
+    env.close(app).await.unwrap();
+    (counts, advice(lines))
 }
 
-/// The last record is 3,457 ms behind, and 2,457 ms behind the latest that a bound of a second has released.
-const BEYOND_A_SECOND: [i64; 5] = [7_000, 6_500, 8_000, 9_000, 5_543];
-
-#[test]
-fn a_bound_that_is_too_short_is_part_of_the_advice() {
-    let run = |bound_ms| {
-        let driver = TopologyTestDriver::new(&sorted(bound_ms)).unwrap();
-        pipe(&driver, "in", &BEYOND_A_SECOND);
-        let lines = advice(capture_warnings(|| driver.finish().unwrap()));
-        (driver.out_of_order_records(), lines)
-    };
-    let (count, lines) = run(1_000);
-    assert!(
-        count == 1 && lines.len() == 1 && lines[0].contains("millis(3500)"),
-        "{count} {lines:#?}"
-    );
-    assert_eq!(run(3_500), (0, Vec::new()));
+fn sorted(builder: &StreamsBuilder, bound_ms: u64) -> Stream {
+    builder.stream(Consumed::<String, i64>::topic("in").sort_within(millis(bound_ms)))
 }
 
 #[tokio::test]
-async fn an_application_counts_a_record_beyond_the_bound_once() {
-    let env = TestEnv::new(&["in", "out"], 1);
-    env.write("in", BEYOND_A_SECOND.map(|time| ("ann", 1, START + time)));
-    let app = env.start(env.app(), sorted(1_000)).await;
-    app.finish(env.time_left()).await.unwrap();
-    assert_eq!(app.metrics().records_out_of_order, 1);
-    env.close(app).await.unwrap();
+async fn records_beyond_the_bound_count_everywhere_and_the_advice_covers_them() {
+    // No record that has been released shows how far the last two are behind.
+    let times = [0, 10_000, 9_000, 4_000, 5_000];
+    let keyed = |bound_ms| exact(|b| unconfirmed_payments(&sorted(b, bound_ms)).to("out"));
+    for (bound_ms, count) in [(0, 3), (2_000, 2), (5_999, 1), (6_000, 0)] {
+        let (counts, lines) = beyond_bound(keyed(bound_ms), &times).await;
+        assert_eq!(counts, [count; 3], "{bound_ms}");
+        let advised = lines.iter().filter(|line| line.contains("sort_within(millis(6000))"));
+        assert_eq!(advised.count(), if count > 0 { 2 } else { 0 }, "{lines:#?}");
+    }
+    let copy = exact(|b| sorted(b, 2_000).to("out"));
+    let with_grace = exact(|b| counts(&sorted(b, 2_000), 4_000, EmitStrategy::OnWindowClose).to("out"));
+    for unaffected in [copy, with_grace] {
+        assert_eq!(beyond_bound(unaffected, &times).await, ([2; 3], Vec::new()));
+    }
 }
 
 #[test]

@@ -8,7 +8,10 @@ use millstream::{
 };
 
 use super::sequential::{random, start};
-use crate::support::{set_topic_config, site::*};
+use crate::{
+    support::{set_topic_config, site::*},
+    time_warnings::capture_warnings,
+};
 
 /// A key, a value and a timestamp.
 type Event = (String, i64, i64);
@@ -217,23 +220,85 @@ async fn a_retention_below_twice_the_bound_is_rejected() {
     assert!(error.contains("set retention.ms to at least 7200000"), "{error}");
 }
 
+/// Pipes the rows of one key with their Kafka timestamps. Returns the updates, and whether `tombstone_time` is advised.
+fn updates(table: Consumed<String, i64>, rows: &[(Option<i64>, i64)]) -> (Vec<i64>, bool) {
+    let topology = exact(|b| b.table(table).to_stream().map_values(|row| row.unwrap_or(-1)).to("out"));
+    let driver = TopologyTestDriver::new(&topology.unwrap()).unwrap();
+    let lines = capture_warnings(|| {
+        for (row, written_at) in rows {
+            driver.pipe_at("in", "a".to_owned(), *row, *written_at).unwrap();
+        }
+        driver.finish().unwrap();
+    });
+    let updates = by_key(driver.read("out").unwrap()).remove("a").unwrap();
+    (updates, lines.concat().contains("tombstone_time"))
+}
+
 #[test]
-fn a_tombstone_keeps_its_place_among_rows_with_an_event_time() {
-    let define = |builder: &StreamsBuilder| {
-        let rows = builder.table(source(Some(5_000)).event_time(|time| *time));
-        rows.to_stream().map_values(|row| row.unwrap_or(-1)).to("out");
-    };
-    let driver = TopologyTestDriver::new(&exact(define).unwrap()).unwrap();
-    for (row, written_at) in [
-        (Some(0_i64), 12_000),
+fn a_tombstone_among_rows_on_another_clock_needs_its_own_time() {
+    let table = || source(Some(5_000)).event_time(|time| *time);
+    let in_place = table().tombstone_time(|tombstone| tombstone.partition_time.max(0));
+    let backfill = [
+        (Some(0), 12_000),
         (None, 13_000),
         (Some(1_500), 13_500),
         (Some(1_000), 14_000),
-    ] {
-        driver.pipe_at("in", "a".to_owned(), row, written_at).unwrap();
+    ];
+    assert_eq!(updates(in_place, &backfill), (vec![0, -1, 1_000, 1_500], false));
+    assert!(updates(table(), &backfill).1);
+    let fast_clock = [(Some(3_000), 1_000), (None, 2_000)];
+    assert_eq!(updates(table(), &fast_clock), (vec![3_000, -1], true));
+    let one_clock = [(Some(1_000), 1_000), (None, 3_000), (Some(2_000), 2_000)];
+    assert_eq!(updates(table(), &one_clock), (vec![1_000, 2_000, -1], false));
+    let error = exact(|b| _ = b.table(source(None).tombstone_time(|_| 0))).unwrap_err();
+    assert!(error.to_string().contains("tombstone_time requires"), "{error}");
+}
+
+/// Joins orders at 1 s, 10 s and 60 s with a versioned table of these rows.
+async fn joined(table: Consumed<String, i64>, rows: &[(Option<i64>, i64)]) -> Vec<i64> {
+    let env = TestEnv::new(&["in", "orders", "out"], 1);
+    let mut writer = env
+        .cluster
+        .writer("in", StringSerde, OptionSerde::new(I64Serde))
+        .unwrap();
+    for (row, time) in rows {
+        writer.send_at("a".to_owned(), *row, start() + time).unwrap();
     }
-    driver.finish().unwrap();
-    assert_eq!(by_key(driver.read("out").unwrap())["a"], [0, -1, 1_000, 1_500]);
+    writer.flush().unwrap();
+    env.write("orders", [1_000, 10_000, 60_000].map(|time| ("a", 0, start() + time)));
+    let define = |builder: &StreamsBuilder| {
+        let rows = builder.table_with(table, Materialized::named("rows").versioned(days(1)));
+        let orders = builder.stream::<String, i64>("orders");
+        orders.left_join(&rows, |_, row| row.copied().unwrap_or(-1)).to("out");
+    };
+    env.finish(env.app(), exact(define).unwrap()).await;
+    env.values("out", "a")
+}
+
+#[tokio::test]
+async fn a_tombstone_deletes_at_its_time_with_and_without_sorting() {
+    let loaded_at = start() + 5_000;
+    let snapshot_first = move |time: i64| if time <= loaded_at { 0 } else { time };
+    for bound_ms in [None, Some(500)] {
+        let table =
+            || source(bound_ms).timestamps(TimestampExtractor::custom(move |row| snapshot_first(row.timestamp)));
+        assert_eq!(joined(table(), &[(Some(7), 4_000), (None, 50_000)]).await, [7, 7, -1]);
+        let table = table().tombstone_time(move |tombstone| snapshot_first(tombstone.timestamp));
+        let recreated = [(Some(6), 2_000), (None, 3_000), (Some(7), 4_000), (None, 50_000)];
+        assert_eq!(joined(table, &recreated).await, [7, 7, -1]);
+    }
+}
+
+#[tokio::test]
+async fn a_history_is_sorted_beyond_the_bound() {
+    let (env, first) = (TestEnv::new(&["in", "out"], 1), start());
+    let source = source(Some(1_000)).history_before(first + 50_000);
+    let topology = exact(|b| b.stream(source).to(Produced::topic("out").with_history())).unwrap();
+    let rows = [0, 10_000, 20_000, 5_000, 60_000].map(|time| ("a".to_owned(), time, first + time));
+    env.write("in", rows[4..].to_vec());
+    let history = MemoryInput::new(rows).row_order(RowOrder::Arrival);
+    env.finish(env.app().history("in", history), topology).await;
+    assert_eq!(env.values("out", "a"), [0, 5_000, 10_000, 20_000, 60_000]);
 }
 
 #[test]

@@ -48,7 +48,7 @@ impl TaskGraph {
 
 impl DisorderLog {
     /// Takes what a task has counted since the last call. Returns the number of those records, apart from those of sorted
-    /// sources, which the task counts itself as it sorts.
+    /// sources, which are counted as they are sorted, whatever operators follow.
     pub fn collect(&mut self, graph: &TaskGraph, now: Duration) -> u64 {
         let mut records = 0;
         for Disorder { need, behind, .. } in graph.disorder() {
@@ -68,9 +68,10 @@ impl DisorderLog {
         records
     }
 
-    /// Returns the number of all collected records.
+    /// Returns the sum of all results of [`collect`](Self::collect).
     pub fn records(&self) -> u64 {
-        self.0.values().map(|source| source.behind.records).sum()
+        let unsorted = self.0.values().filter(|source| source.need.sorted_within_ms.is_none());
+        unsorted.map(|source| source.behind.records).sum()
     }
 
     /// Returns the number of records of each source, when the last one was collected, and the text of the warning.
@@ -108,7 +109,7 @@ impl SourceDisorder {
         }
     }
 
-    /// Returns the bound that would have covered all records. Sorting has already hidden a part of that distance.
+    /// Returns the bound that would have covered all records. A sorted source measures from its watermark.
     fn distance_ms(&self) -> i64 {
         self.behind
             .max_ms
@@ -132,7 +133,8 @@ impl SourceDisorder {
         }
         if ms > HOUR_MS {
             text += "; results then wait that long, so first check for wrong timestamps, and make a table with old rows \
-                     versioned, or load it before the stream starts";
+                     versioned, or load it before the stream starts; if the table has a custom extractor, its tombstones \
+                     need Consumed::tombstone_time";
         }
         text
     }

@@ -14,7 +14,7 @@ use std::{
 pub use log::DisorderLog;
 
 use self::jumps::Jumps;
-use super::{RawRecord, TaskContext, warnings::unit_hint};
+use super::{RawRecord, SourceIndex, TaskContext, TaskGraph, warnings::unit_hint};
 
 /// The value of `Disorder::highest` until the time of the partition is known.
 const UNKNOWN: i64 = i64::MIN;
@@ -50,6 +50,7 @@ pub(crate) struct Disorder {
     need: Arc<OrderNeed>,
     /// Earlier records are not processed: they have no valid time, or the history of a warm start covers them.
     pub(super) start_ms: i64,
+    /// For a sorted source, the highest time that sorting has passed, even if no record has that time.
     highest: Cell<i64>,
     /// For a pattern, it replaces `highest`.
     highest_by_topic: Option<RefCell<BTreeMap<Rc<str>, i64>>>,
@@ -108,6 +109,27 @@ impl Disorder {
                 record.offset
             );
         }
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Notes that sorting has passed `time` on a source, before a record that may be older is processed. The records that
+    /// were released do not show that, because the newer ones are still held.
+    pub fn note_sorted_until(&self, source: SourceIndex, time: i64) {
+        if let Some(disorder) = self.sorted_disorder(source) {
+            disorder.highest.set(disorder.highest.get().max(time));
+        }
+    }
+
+    /// Whether [`note_sorted_until`](Self::note_sorted_until) has an effect.
+    pub fn reports_sorting(&self, source: SourceIndex) -> bool {
+        self.sorted_disorder(source).is_some()
+    }
+
+    fn sorted_disorder(&self, source: SourceIndex) -> Option<&Disorder> {
+        let disorder = self.entries.get(source.0 as usize)?.disorder.as_ref();
+        disorder.filter(|disorder| disorder.need.sorted_within_ms.is_some())
     }
 }
 

@@ -92,6 +92,7 @@ pub struct ReplayTask {
     lanes: Vec<Lane>,
     /// The last time to which the wall clock was advanced without running a punctuation.
     idle_tick: i64,
+    reports_sorting: bool,
     /// The stamp of the record that has failed.
     pub failed_stamp: Option<Stamp>,
 }
@@ -124,6 +125,7 @@ impl ReplayTask {
             input
         };
         Self {
+            reports_sorting: inputs.iter().any(|input| graph.reports_sorting(input.source)),
             inputs: inputs.into_iter().map(open).collect(),
             name,
             graph,
@@ -237,6 +239,10 @@ impl ReplayTask {
         }
         let Some(head) = head else { return Ok(false) };
         let input = &mut self.inputs[lane.inputs[head.input]];
+        if self.reports_sorting {
+            // A row that is beyond the bound has the watermark as the time of its stamp.
+            graph.note_sorted_until(input.source, head.stamp.time());
+        }
         // The error of a punctuation that follows the record has no offset.
         lane::process(input, head.stamp, 0, graph, &self.name)
             .inspect_err(|error| self.failed_stamp = error.context().offset.map(|_| head.stamp))?;

@@ -341,6 +341,9 @@ impl Input {
             };
             let is_behind = (start_ms..source.time.max(sorter.watermark())).contains(&timestamp) && !is_history;
             let counted = source.unreported_late_records;
+            if is_behind {
+                graph.note_sorted_until(input.source, sorter.watermark());
+            }
             let is_processed = process_head(input)?;
             if is_processed
                 && !is_history
