@@ -296,7 +296,9 @@ impl Replay {
         let mut outcome = application_scope::within(id, execute)?;
         outcome.sinks.iter_mut().try_for_each(|sink| sink.commit())?;
         let late = outcome.dropped.of(DropReason::Late);
-        let out_of_order = resources.disorder().records() + progress.sum(|source| &source.beyond_bound);
+        let out_of_order = resources
+            .disorder()
+            .records(progress.sum(|source| &source.beyond_bound));
         Ok(Report {
             read: progress.sum(|source| &source.read),
             written: progress.written.load(Relaxed),

@@ -220,7 +220,7 @@ impl Core {
         let mut disorder = self.disorder.borrow_mut();
         disorder.collect(&self.graph, Duration::ZERO);
         let sorting = self.sorting.as_ref();
-        disorder.records() + sorting.map_or(0, |sorting| sorting.borrow().late_records)
+        disorder.records(sorting.map_or(0, |sorting| sorting.borrow().late_records))
     }
 
     /// Warns about disorder. Call it when the input has ended, so that the advice covers all of it.

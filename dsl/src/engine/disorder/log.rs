@@ -68,10 +68,15 @@ impl DisorderLog {
         records
     }
 
-    /// Returns the sum of all results of [`collect`](Self::collect).
-    pub fn records(&self) -> u64 {
-        let unsorted = self.0.values().filter(|source| source.need.sorted_within_ms.is_none());
-        unsorted.map(|source| source.behind.records).sum()
+    /// Returns the number of all records out of order, given the number that the caller got too late to sort.
+    pub fn records(&self, too_late: u64) -> u64 {
+        let count = |is_sorted: bool| -> u64 {
+            let sources = self.0.values();
+            let sources = sources.filter(|source| source.need.sorted_within_ms.is_some() == is_sorted);
+            sources.map(|source| source.behind.records).sum()
+        };
+        // The caller does not sort the records that the topology itself writes to a source.
+        count(false) + count(true).max(too_late)
     }
 
     /// Returns the number of records of each source, when the last one was collected, and the text of the warning.
