@@ -1,8 +1,13 @@
 //! The system clock. An application reads the time only through `Clock`, so that a simulation can replace it.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::{
+    cell::Cell,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
 
 pub(crate) use millstream_core::clock::{Now, before, millis};
+
+use crate::cluster::Cluster;
 
 /// The system's monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +25,21 @@ impl Clock {
         Now {
             elapsed: self.start.elapsed(),
             wall_ms: i64::try_from(wall.as_millis()).unwrap_or(i64::MAX),
+        }
+    }
+}
+
+/// Returns a clock whose monotonic time pauses while quotas delay the clients of the cluster. Code that measures its
+/// timeouts with it is only slowed down by a quota.
+pub(crate) fn unthrottled<F: Fn() -> Now>(cluster: &dyn Cluster, clock: F) -> impl Fn() -> Now + use<F> {
+    let (stopwatch, latest) = (cluster.throttling().stopwatch(), Cell::new(Duration::ZERO));
+    move || {
+        let now = clock();
+        // `clock` may return the time of an earlier step, while the delays have continued.
+        latest.set(latest.get().max(now.elapsed.saturating_sub(stopwatch.throttled())));
+        Now {
+            elapsed: latest.get(),
+            ..now
         }
     }
 }

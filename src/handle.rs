@@ -85,14 +85,14 @@ fn not_started() -> Error {
     Error::new(ErrorKind::Retry, what).advised("retry after `start` has returned")
 }
 
-fn not_caught_up(lag: u64, timeout: Duration) -> Error {
+fn not_caught_up(lag: u64, timeout: Duration, quota_hint: &str) -> Error {
     if lag == 0 {
         let what = format!(
             "the clock has not reached the newest record after {timeout:?}; it waits EventTime::max_delay for an idle partition"
         );
         return Error::new(ErrorKind::Timeout, what);
     }
-    let what = format!("{lag} records are not processed after {timeout:?}");
+    let what = format!("{lag} records are not processed after {timeout:?}{quota_hint}");
     Error::new(ErrorKind::Timeout, what)
         .advised("allow more time; if input keeps arriving, the lag may never be zero, so use until_ready for start-up")
 }
@@ -243,7 +243,8 @@ impl StreamsHandle {
                     return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
                 }
                 if start.elapsed() > timeout {
-                    return Err(not_caught_up(left, timeout));
+                    let (cluster, _) = self.running()?.progress.application();
+                    return Err(not_caught_up(left, timeout, &cluster.throttling().hint()));
                 }
                 self.running()?.controls.request_commit();
                 tokio::time::sleep(LAG_CHECK_INTERVAL).await;

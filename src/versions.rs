@@ -5,7 +5,7 @@
 use std::{ops::RangeInclusive, sync::atomic::AtomicBool, time::Duration};
 
 use crate::{
-    clock::Clock,
+    clock::{Clock, unthrottled},
     cluster::Cluster,
     error::Result,
     runtime::{
@@ -86,7 +86,7 @@ impl Promotion {
     /// # Errors
     /// `TopologyChanged` gives the cause of a rejection; the roles are then unchanged. After `Timeout`, the promotion continues.
     pub fn run(&self, cluster: &dyn Cluster) -> Result<Promoted> {
-        let outcome = block_on(async |timer| self.0.run(timer, cluster).await)?;
+        let outcome = block_on(cluster, async |timer| self.0.run(timer, cluster).await)?;
         Ok(outcome.map_or_else(Promoted::default, |outcome| Promoted {
             clock: Some(outcome.clock),
             in_doubt: outcome.in_doubt_from.map(|from| from..=outcome.clock),
@@ -94,9 +94,10 @@ impl Promotion {
     }
 }
 
-fn block_on<T>(code: impl AsyncFnOnce(&Timer) -> Result<T>) -> Result<T> {
+fn block_on<T>(cluster: &dyn Cluster, code: impl AsyncFnOnce(&Timer) -> Result<T>) -> Result<T> {
     let clock = Clock::new();
-    complete(Steps::new(move || clock.now(), code), &AtomicBool::new(false))
+    let now = unthrottled(cluster, move || clock.now());
+    complete(Steps::new(now, code), &AtomicBool::new(false))
 }
 
 /// For the command-line tool and the tests. Not a stable interface.
@@ -117,7 +118,9 @@ pub mod internal {
 
     /// Reads the service of an application. It has no versions if the application has no journal.
     pub fn service(cluster: &dyn Cluster, application_id: &str) -> Result<Service> {
-        block_on(async |timer| command::read(timer, cluster, application_id).await)
+        block_on(cluster, async |timer| {
+            command::read(timer, cluster, application_id).await
+        })
     }
 
     /// Returns the switch that a promotion would request or await, or `None` if the version is live.
@@ -128,6 +131,8 @@ pub mod internal {
 
     /// Stops the instances of a version for good.
     pub fn retire(cluster: &dyn Cluster, application_id: &str) -> Result<()> {
-        block_on(async |timer| command::retire(timer, cluster, application_id).await)
+        block_on(cluster, async |timer| {
+            command::retire(timer, cluster, application_id).await
+        })
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, Isolation, StartOffset, TopicPartition},
+    cluster::{Cluster, Isolation, TopicPartition},
     error::Result,
     runtime::io::scan::BlockingScan,
     task::order::is_marker,
@@ -46,7 +46,7 @@ impl MarkerReader {
         };
         let assigned = unread
             .iter()
-            .try_for_each(|(partition, range)| scan.consumer.assign(partition, StartOffset::At(range.start)));
+            .try_for_each(|(partition, range)| scan.consumer.assign_range(partition, range.clone()));
         let deadline = Instant::now() + READ_TIMEOUT;
         let found = assigned.map(|()| {
             let read: Result<bool> = scan.read(&mut unread.to_vec(), READ_TIMEOUT, |_, batch| {

@@ -33,7 +33,7 @@ pub use self::{
     writer::Writer,
 };
 use crate::{
-    cluster::{Admin, Cluster, StartOffset, TopicInfo},
+    cluster::{Admin, Cluster, StartOffset, TopicInfo, codes::THROTTLING_QUOTA_EXCEEDED},
     dsl::serde::{DefaultSerde, IntoSerde, Serde, SerdeContext},
     error::{Error, ErrorKind, Result},
 };
@@ -197,7 +197,11 @@ fn create_missing(mut admin: Box<dyn Admin>, names: &[&str], partitions: i32, co
     }
     let info = |name: &String| TopicInfo::new(name, partitions, -1, configs);
     let topics: Vec<TopicInfo> = missing.iter().map(info).collect();
-    admin.create_topics(&topics, TIMEOUT)?;
+    while let Err(error) = admin.create_topics(&topics, TIMEOUT) {
+        if error.code != THROTTLING_QUOTA_EXCEEDED {
+            return Err(error.into());
+        }
+    }
     // Brokers learn of a topic shortly after the controller has created it.
     let start = Instant::now();
     while !missing_topics(admin.as_mut(), &topic_names)?.is_empty() {

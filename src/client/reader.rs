@@ -6,7 +6,7 @@ use std::{
 
 use super::{TIMEOUT, decode, timeout_error, unknown_topic_error};
 use crate::{
-    cluster::{Admin, Cluster, Isolation, StartOffset, TopicPartition},
+    cluster::{Admin, Cluster, Isolation, StartOffset, Throttling, TopicPartition},
     dsl::{
         engine::RawRecord,
         prelude::Headers,
@@ -41,6 +41,7 @@ pub struct ReceivedRecord<K, V> {
 pub struct Reader<K, V> {
     scan: BlockingScan,
     admin: Box<dyn Admin>,
+    throttling: Throttling,
     /// Each range starts at the next offset of its partition, or at -1 if that is unknown. Each read sets the ends.
     ranges: Ranges,
     key: SharedSerde<K>,
@@ -82,6 +83,7 @@ impl<K, V> Reader<K, V> {
         Ok(Self {
             scan,
             admin,
+            throttling: cluster.throttling(),
             ranges: partitions
                 .into_iter()
                 .zip(positions)
@@ -99,6 +101,8 @@ impl<K, V> Reader<K, V> {
     /// `Processing` if a key or value cannot be deserialized; otherwise the cluster's error.
     pub fn next(&mut self, within: Duration) -> Result<Option<ReceivedRecord<K, V>>> {
         let start = Instant::now();
+        // The caller polls, so its time limit holds whatever delays the records.
+        self.scan.throttling = Throttling::default();
         while self.fetched_records.is_empty() {
             self.ranges.iter_mut().for_each(|(_, range)| range.end = i64::MAX);
             self.read(within.saturating_sub(start.elapsed()), |_| false)?;
@@ -120,6 +124,7 @@ impl<K, V> Reader<K, V> {
             range.end = if first == end { range.start } else { end };
         }
         self.fetched_records.drain(..).for_each(&mut each);
+        self.scan.throttling = self.throttling.clone();
         let is_complete = self.read(TIMEOUT, |records| {
             records.drain(..).for_each(&mut each);
             true

@@ -1,12 +1,9 @@
 //! Writes typed records to one topic.
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use super::{POLL_INTERVAL, TIMEOUT, timeout_error, unknown_topic_error};
 use crate::{
-    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle},
+    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Sent, Step, Throttling, TopicHandle},
     dsl::{
         prelude::Headers,
         serde::{Serde, SerdeContext, SharedSerde},
@@ -23,6 +20,7 @@ use crate::{
 pub struct Writer<K, V> {
     producer: Box<dyn Producer>,
     waker: Arc<ThreadWaker>,
+    throttling: Throttling,
     topic: Arc<str>,
     handle: TopicHandle,
     partitions: i32,
@@ -48,6 +46,7 @@ impl<K, V> Writer<K, V> {
         Ok(Self {
             producer,
             waker,
+            throttling: cluster.throttling(),
             topic: topic.into(),
             handle,
             partitions,
@@ -97,7 +96,7 @@ impl<K, V> Writer<K, V> {
     pub fn flush(&mut self) -> Result<()> {
         // Clear this first, so that `Drop` does not report the same failure again.
         self.in_flight = false;
-        let start = Instant::now();
+        let start = self.throttling.stopwatch();
         while let Step::Pending = self.producer.poll_flush()? {
             if start.elapsed() > TIMEOUT {
                 return Err(timeout_error("has not acknowledged what was written"));
@@ -132,10 +131,10 @@ impl<K, V> Writer<K, V> {
             timestamp,
             headers: Some(&headers).filter(|headers| !headers.is_empty()),
         };
-        let start = Instant::now();
+        let mut waited = None;
         while let Sent::Full = self.producer.send(&record)? {
             self.producer.serve()?;
-            if start.elapsed() > TIMEOUT {
+            if waited.get_or_insert_with(|| self.throttling.stopwatch()).elapsed() > TIMEOUT {
                 return Err(timeout_error("still accepts no more records"));
             }
             self.waker.wait(POLL_INTERVAL);

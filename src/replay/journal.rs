@@ -85,6 +85,7 @@ impl JournalInput {
             fetched: VecDeque::new(),
             last: (0, 0),
         };
+        input.scan.throttling = cluster.throttling();
         input.restart()?;
         Ok(input)
     }

@@ -8,7 +8,7 @@ use super::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, SyncFuture};
 use crate::{
     application_scope,
     client::Progress,
-    clock::Clock,
+    clock::{Clock, unthrottled},
     cluster::{Admin, Cluster},
     config::StreamsConfig,
     dsl::engine::Topology,
@@ -74,7 +74,8 @@ impl KafkaStreamsBuilder {
 
     fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> SyncFuture<Result<DeploymentPlan>> {
         Box::pin(self.with_startup(cluster, topology, |startup, admin, clock| {
-            let steps = Steps::new(move || clock.now(), async |timer| startup.dry_run(timer, admin).await);
+            let now = unthrottled(&*startup.cluster, move || clock.now());
+            let steps = Steps::new(now, async |timer| startup.dry_run(timer, admin).await);
             complete(steps, &AtomicBool::new(false))
         }))
     }
@@ -97,7 +98,8 @@ impl KafkaStreamsBuilder {
         let handle = self.handle.clone();
         self.with_startup(cluster, topology, move |mut startup, admin, clock| {
             startup.engine = open_state_dir(&startup.config, &startup.topology)?;
-            let steps = Steps::new(move || clock.now(), async |timer| startup.run(timer, admin).await);
+            let now = unthrottled(&*startup.cluster, move || clock.now());
+            let steps = Steps::new(now, async |timer| startup.run(timer, admin).await);
             let blueprint = complete(steps, &cancelled)?;
             let progress = Arc::new(Progress::new(
                 blueprint.cluster.clone(),
@@ -156,7 +158,7 @@ impl KafkaStreams {
         let (state, metrics) = (blueprint.state.clone(), blueprint.metrics.clone());
         let (process_id, connectors) = (blueprint.engine.process_id().to_owned(), blueprint.connectors.clone());
         let (config, join_timeout) = (blueprint.config.clone(), join_timeout(&blueprint.config));
-        let role = blueprint.role.clone();
+        let (role, throttling) = (blueprint.role.clone(), blueprint.cluster.throttling());
         let instance = Instance::start(blueprint, clock)?;
         handle.set(Running {
             role,
@@ -175,6 +177,7 @@ impl KafkaStreams {
             metrics,
             process_id,
             join_timeout,
+            throttling,
             handle,
         })
     }
@@ -186,9 +189,17 @@ impl KafkaStreams {
         // stalled load.
         self.state.wait_until(|s| s.are_globals_ready() || has_ended(s)).await;
         let has_joined_or_ended = |s: &StateMachine| s.all_joined() || has_ended(s);
-        tokio::time::timeout(self.join_timeout, self.state.wait_until(has_joined_or_ended))
-            .await
-            .is_ok()
+        let (stopwatch, mut excluded, mut left) = (self.throttling.stopwatch(), Duration::ZERO, self.join_timeout);
+        while !left.is_zero() {
+            let joined = self.state.wait_until(has_joined_or_ended);
+            if tokio::time::timeout(left, joined).await.is_ok() {
+                return true;
+            }
+            // Wait again for as long as quotas have delayed the last wait.
+            left = stopwatch.throttled().saturating_sub(excluded);
+            excluded += left;
+        }
+        has_joined_or_ended(&self.state)
     }
 
     /// Returns the instance, or closes it if its start has failed. `in_time` is the result of `wait_until_joined`.

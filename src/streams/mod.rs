@@ -11,7 +11,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use futures::Stream;
 
 use crate::{
-    cluster::kafka::Client,
+    cluster::{Throttling, kafka::Client},
     config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChanges},
     dsl::{engine::Handlers, store::Queryable},
     error::{Error, ErrorKind, Result},
@@ -80,6 +80,7 @@ pub struct KafkaStreams {
     metrics: Arc<Metrics>,
     process_id: String,
     join_timeout: Duration,
+    throttling: Throttling,
     handle: StreamsHandle,
 }
 

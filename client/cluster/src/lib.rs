@@ -19,6 +19,7 @@ pub mod log_throttle;
 mod read_failures;
 mod record_size;
 mod rejected;
+mod throttling;
 
 /// The former name of [`log_throttle`].
 #[doc(hidden)]
@@ -27,7 +28,7 @@ pub mod repeated {
     pub use crate::log_throttle::*;
 }
 
-use std::{collections::BTreeSet, num::NonZeroU128, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, num::NonZeroU128, ops::Range, sync::Arc, time::Duration};
 
 pub use classic::ClassicMember;
 pub use endpoints::QueryEndpoint;
@@ -39,6 +40,8 @@ pub use read_failures::UnreadablePartition;
 pub use read_failures::{REPORT_INTERVAL, ReadFailures};
 pub use record_size::RecordSize;
 pub use rejected::{RecordPrint, RefusedRecord};
+#[doc(hidden)]
+pub use throttling::{Stopwatch, Throttling};
 
 use crate::codes::UNSUPPORTED_VERSION;
 
@@ -243,6 +246,11 @@ pub trait Cluster: Send + Sync {
     fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
         Ok(None)
     }
+    /// Returns the delays that quotas impose on all its clients. Default: there are none.
+    #[doc(hidden)]
+    fn throttling(&self) -> Throttling {
+        Throttling::default()
+    }
 }
 
 /// Lets `start_on` take a cluster whose type is chosen at run time.
@@ -267,6 +275,9 @@ impl<C: Cluster + ?Sized> Cluster for Arc<C> {
     }
     fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
         (**self).group_admin(client_id)
+    }
+    fn throttling(&self) -> Throttling {
+        (**self).throttling()
     }
 }
 
@@ -310,6 +321,12 @@ pub trait Consumer: Send {
     /// Assigns a partition. If the offset does not exist, `fetch` fails with `Corrupted`, and the caller applies its
     /// reset policy.
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()>;
+    /// Assigns a partition of which only these offsets are needed, so that the client need not prefetch others. It may
+    /// still deliver later records, or report [`Fetched::End`] at any position from the end of the range on.
+    #[doc(hidden)]
+    fn assign_range(&mut self, partition: &TopicPartition, offsets: Range<i64>) -> Result<()> {
+        self.assign(partition, StartOffset::At(offsets.start))
+    }
     /// Stops delivering records of the partition. An unassigned partition is ignored.
     fn unassign(&mut self, partition: &TopicPartition);
     /// Moves the position of an assigned partition and discards prefetched records.
@@ -502,6 +519,13 @@ pub trait Producer: Send {
     fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
         let _ = above;
         Ok(Some(RecordSize::Estimated(record.payload_bytes())))
+    }
+    /// Declares a topic for copies of records that other producers may have compressed. `max.request.size` does not apply
+    /// to its records, and one that exceeds `max_bytes` is compressed whatever `compression.type` says. Call it before
+    /// [`topic`](Self::topic), and again when the limit is known or has changed. The default does nothing.
+    #[doc(hidden)]
+    fn accept_copies(&mut self, topic: &str, max_bytes: usize) {
+        let _ = (topic, max_bytes);
     }
     /// Returns the records that a broker has rejected, each only once. Call it after another method has failed. The
     /// caller then reprocesses its input, which produces these records again. It skips each of them, or sends it

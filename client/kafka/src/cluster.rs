@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millstream_cluster::{
     Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
-    Waker,
+    Throttling, Waker,
 };
 
 #[cfg(feature = "rdkafka")]
@@ -304,7 +304,7 @@ impl Cluster for KafkaCluster {
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
         match &self.records {
             #[cfg(feature = "rdkafka")]
-            RecordClient::Rdkafka(librdkafka) => librdkafka.producer(config, waker),
+            RecordClient::Rdkafka(librdkafka) => librdkafka.producer(config, self.throttling(), waker),
             RecordClient::Native {
                 producers,
                 producer_settings,
@@ -332,6 +332,10 @@ impl Cluster for KafkaCluster {
 
     fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
         Ok(Some(Box::new(self.wire.group_admin(client_id))))
+    }
+
+    fn throttling(&self) -> Throttling {
+        self.wire.shared.settings.throttling.clone()
     }
 }
 

@@ -40,6 +40,8 @@ pub(crate) struct MemoryProducer {
     /// The error that made this producer unusable.
     failed: Option<ClusterError>,
     refused: Vec<RefusedRecord>,
+    /// The topics to which `MAX_RECORD_BYTES` does not apply.
+    copy_topics: Vec<Arc<str>>,
 }
 
 struct Topic {
@@ -89,6 +91,7 @@ impl MemoryProducer {
             may_have_duplicate: false,
             failed: None,
             refused: Vec::new(),
+            copy_topics: Vec::new(),
         }
     }
 
@@ -402,11 +405,19 @@ impl Producer for MemoryProducer {
 
     fn measure(&mut self, record: &ProducerRecord<'_>, _above: usize) -> Result<Option<RecordSize>> {
         let size = record.payload_bytes();
-        if size > MAX_RECORD_BYTES {
+        let is_copy = |topic: &Topic| self.copy_topics.contains(&topic.name);
+        if size > MAX_RECORD_BYTES && !self.topics.get(record.topic.0 as usize).is_some_and(is_copy) {
             let error = MESSAGE_TOO_LARGE.error(format!("a record of {size} bytes, at most {MAX_RECORD_BYTES}"));
             return Err(error.of_class(ErrorClass::Refused));
         }
         Ok(Some(RecordSize::Exact(size)))
+    }
+
+    /// Nothing is compressed here, so a topic's limit applies to the same size as that of its original.
+    fn accept_copies(&mut self, topic: &str, _max_bytes: usize) {
+        if !self.copy_topics.iter().any(|known| **known == *topic) {
+            self.copy_topics.push(topic.into());
+        }
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

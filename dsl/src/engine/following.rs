@@ -2,7 +2,8 @@
 use std::{cell::Cell, sync::Arc};
 
 use super::{
-    Around, ProcessError, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph, WrappedRecord,
+    Around, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph,
+    WrappedRecord,
 };
 use crate::serde::SerdeError;
 
@@ -61,6 +62,21 @@ impl Around for SkipWhileSilent {
 impl TaskGraph {
     pub fn skip_side_effects(&self, skips: bool) {
         self.context.following.is_silent.set(skips);
+    }
+
+    /// Passes a record to its source's handler instead of processing it. A request gets an error reply.
+    pub fn refuse(&self, source: SourceIndex, record: RawRecord<'_>, reason: String) -> ProcessResult {
+        let (cx, entry, headers) = (&*self.context, &self.entries[source.0 as usize], self.headers.borrow());
+        let record = RawRecord {
+            topic: Some(&entry.topic),
+            ..record
+        };
+        cx.following.is_admitted.set(false);
+        cx.enter_record(&entry.topic, &record, false);
+        record.headers.read_into(&headers);
+        let error = ProcessError::new(ProcessErrorKind::Deserialization, &Arc::from(&*entry.topic), reason);
+        let refuse = || entry.port.refuse(cx, &record, error, &headers);
+        cx.effects.track(cx.collector(), refuse)
     }
 
     /// Like [`process`](Self::process). For a record from a journal, `earlier` is what the other version did with it.

@@ -169,3 +169,40 @@ fn fetch_until_error(consumer: &mut dyn Consumer, partition: &TopicPartition) ->
             .filter(|error| error.class == ErrorClass::Corrupted || error.is_unknown_topic()))
     })
 }
+
+/// The size limit of the producer does not apply to a topic of copies.
+pub fn a_copy_may_exceed_the_request_size(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let (partition, document) = (names.partition("t", 0), "word ".repeat(400_000));
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
+    let mut producer = producer(cluster)?;
+    producer.accept_copies(&partition.topic, 1 << 20);
+    send(&mut *producer, &partition, "k", &document)?;
+    flush(&mut *producer)?;
+    let mut consumer = consumer(cluster, Isolation::ReadCommitted)?;
+    consumer.assign(&partition, StartOffset::Earliest)?;
+    assert_eq!(drain(&mut *consumer, &partition)?.0.len(), 1);
+    Ok(())
+}
+
+/// A consumer reports progress up to the end of a range, even if that ends with a transaction marker.
+pub fn a_range_is_read_to_its_end_without_throttling(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let (partition, stopwatch) = (names.partition("t", 0), cluster.throttling().stopwatch());
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
+    let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
+    producer.begin_transaction()?;
+    send(&mut *producer, &partition, "k", "a")?;
+    let group = GroupIdentity::non_member(&names.group());
+    poll_until_done("commit", || producer.poll_commit(&[], &group))?;
+    let (mut admin, partitions) = (admin(cluster)?, [partition.clone()]);
+    eventually("the marker", || {
+        Ok((admin.offsets(&partitions, Isolation::ReadCommitted, LIMIT)? == [(0, 2)]).then_some(()))
+    })?;
+    // This record is too large for the response with the range.
+    produce(cluster, &partition, &[&"b".repeat(100_000)])?;
+    let mut consumer = consumer(cluster, Isolation::ReadCommitted)?;
+    consumer.assign_range(&partition, 0..2)?;
+    let (records, end) = drain(&mut *consumer, &partition)?;
+    assert!(matches!((records.len(), end), (1, 2) | (2, 3)), "{end}");
+    assert!(stopwatch.throttled().is_zero());
+    Ok(())
+}

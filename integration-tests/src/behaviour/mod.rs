@@ -103,6 +103,8 @@ scenarios![
     logs::a_position_is_validated_by_its_leader_epoch,
     logs::rejected_record_is_identified,
     logs::oversized_record_is_rejected_before_sending,
+    logs::a_copy_may_exceed_the_request_size,
+    logs::a_range_is_read_to_its_end_without_throttling,
     logs::producer_is_reusable_after_a_clean_commit,
     transactions::commit_exposes_records_and_appends_a_marker,
     transactions::aborted_records_are_invisible,

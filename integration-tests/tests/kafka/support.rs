@@ -1,7 +1,7 @@
 //! Shared test helpers: polling, unique names, and building applications and reading their results.
 use std::{
     path::{Path, PathBuf},
-    process::Child,
+    process::{Child, Command},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -15,7 +15,7 @@ use millstream::{
     prelude::*,
 };
 use millstream_cli::{Exit, Failure, Invocation, Terminal};
-use millstream_integration_tests::kafka::{Access, KafkaServer, Observer};
+use millstream_integration_tests::kafka::{Access, KafkaServer, Observer, kafka_libs};
 use millstream_simulation::fold::PerKey;
 
 /// The timeout of every wait. Keep it well below five minutes, after which clients refresh their metadata anyway.
@@ -94,6 +94,18 @@ pub(crate) fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Fail
     let (invocation, mut out) = (Invocation::try_parse_from(words).unwrap(), Vec::new());
     let outcome = invocation.run(&mut Terminal::unattended(&mut out, invocation.json()));
     (outcome, String::from_utf8(out).unwrap())
+}
+
+/// Runs one of Kafka's command-line tools, by the name of its class.
+pub(crate) fn kafka_tool(server: &KafkaServer, class: &str, arguments: &[&str]) {
+    let status = Command::new("java")
+        .args(["-XX:TieredStopAtLevel=1", "-cp"])
+        .arg(kafka_libs().unwrap().join("*"))
+        .arg(format!("org.apache.kafka.tools.{class}"))
+        .args(["--bootstrap-server", server.bootstrap()])
+        .args(arguments)
+        .status();
+    assert!(status.unwrap().success(), "{class} {arguments:?}");
 }
 
 /// A child process that gets SIGKILL when it is dropped.

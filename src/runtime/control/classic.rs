@@ -354,8 +354,7 @@ impl ClassicControl {
                 ClassicAction::Left => member.end(parts),
             }
         }
-        let missing_topic_timeout = parts.blueprint.config.missing_topic_timeout;
-        if let Some(error) = member.monitor.take_expired(now.elapsed, missing_topic_timeout) {
+        if let Some(error) = member.monitor.take_expired(now.elapsed, &parts.blueprint.config) {
             member.link.notify(ToThread::Failed(error));
         }
         if member.shutdown_deadline.is_some_and(|at| at <= now.elapsed) {

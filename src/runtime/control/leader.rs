@@ -247,7 +247,10 @@ impl GroupLeader {
         let Some(groups) = &mut self.groups else {
             return Ok(None);
         };
-        let found = groups.members(&self.blueprint.config.application_id, REQUEST_TIMEOUT)?;
+        let found = match groups.members(&self.blueprint.config.application_id, REQUEST_TIMEOUT) {
+            Err(error) if error.code == crate::cluster::codes::UNSUPPORTED_VERSION => return Ok(None),
+            found => found?,
+        };
         let members = found.map(|found| found.members).unwrap_or_default();
         let decoded = members
             .into_iter()

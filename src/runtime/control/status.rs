@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     cluster::{ClusterError, ErrorClass, codes::UNKNOWN_SERVER_ERROR},
+    config::StreamsConfig,
     error::{Error, ErrorKind},
     log_throttle,
     membership::{GroupStatus, StatusCode},
@@ -12,7 +13,8 @@ use crate::{
 
 /// How long the group may report incorrect partitioning before that is an error.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long topic creation may keep failing. Brokers retry it every ten seconds, so this allows three attempts.
+/// How long topic creation may fail without progress, unless `startup_timeout` is longer and no ACL is missing. Brokers retry it
+/// every ten seconds, so this allows three attempts.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// A coordinator that is starting or moving rejects requests for about this long, which is not worth a warning.
 const OUTAGE_WARNING_DELAY: Duration = Duration::from_secs(5);
@@ -82,6 +84,10 @@ impl StatusMonitor {
                             "grant the user of the application the CREATE ACL on topics prefixed with its ID, then \
                              start again",
                         ),
+                        false if s.detail.contains(THROTTLED) => error.advised(
+                            "the application exceeds its quota for creating partitions (controller_mutation_rate); raise \
+                             startup_timeout, start again, or create the topics in advance",
+                        ),
                         false => error,
                     }
                 };
@@ -94,12 +100,13 @@ impl StatusMonitor {
     }
 
     /// Takes the pending error if it has outlasted its timeout.
-    pub(super) fn take_expired(&mut self, now: Duration, missing_topic_timeout: Duration) -> Option<Error> {
+    pub(super) fn take_expired(&mut self, now: Duration, config: &StreamsConfig) -> Option<Error> {
         let (error, since) = self.pending.as_ref()?;
         let timeout = match error.kind() {
-            ErrorKind::MissingSourceTopic => missing_topic_timeout,
+            ErrorKind::MissingSourceTopic => config.missing_topic_timeout,
             ErrorKind::IncorrectlyPartitioned | ErrorKind::PartitionsAdded => STATUS_TIMEOUT,
-            _ => CREATION_TIMEOUT,
+            _ if error.message().contains(UNAUTHORIZED) => CREATION_TIMEOUT,
+            _ => CREATION_TIMEOUT.max(config.startup_timeout),
         };
         (now >= *since + timeout)
             .then(|| self.pending.take())?
@@ -110,6 +117,14 @@ impl StatusMonitor {
 /// Phrases in the broker's status detail.
 pub(super) const UNAUTHORIZED: &str = "Unauthorized to CREATE";
 pub(super) const NOT_CREATED: &str = "Creation failed";
+
+/// The broker's text for THROTTLING_QUOTA_EXCEEDED.
+const THROTTLED: &str = "throttling quota";
+
+/// Returns the part of a broker's status that lists the missing topics. It changes when one has been created.
+fn missing_topics(error: &Error) -> Option<&str> {
+    Some(error.message().split_once(NOT_CREATED)?.0)
+}
 
 fn cannot_be_created(detail: &str) -> bool {
     detail.contains(NOT_CREATED) || detail.contains(UNAUTHORIZED)
@@ -148,7 +163,9 @@ fn next_pending_error(
     now: Duration,
 ) -> Option<PendingError> {
     match (new, before) {
-        (Some(new), Some((old, since))) if old.kind() == new.kind() => Some((new, since)),
+        (Some(new), Some((old, since))) if old.kind() == new.kind() && missing_topics(&old) == missing_topics(&new) => {
+            Some((new, since))
+        }
         (Some(new), _) => Some((new, now)),
         // Between two attempts to create topics, the broker's status omits the last failure. Keep that error pending.
         (None, before) => before.filter(|(error, _)| creating && error.kind() == ErrorKind::Fatal),
@@ -223,6 +240,31 @@ mod tests {
         let missing = Some(Error::new(ErrorKind::MissingSourceTopic, "t"));
         let pending = next_pending_error(None, missing, false, seconds(1));
         assert_eq!(since(&next_pending_error(pending, None, true, seconds(2))), None);
+    }
+
+    #[test]
+    fn creation_waits_for_the_startup_timeout_after_each_topic_but_not_for_an_acl() {
+        let failure = |detail: fn(u64) -> String| {
+            let config = StreamsConfig::new("app").startup_timeout(Duration::from_secs(90));
+            let (mut monitor, code) = (StatusMonitor::default(), StatusCode::MissingInternalTopics);
+            let fails_at = |second| {
+                let (detail, now) = (detail(second), Duration::from_secs(second));
+                monitor.on_status("m", &[GroupStatus { code, detail }], now);
+                Some((second, monitor.take_expired(now, &config)?.to_string()))
+            };
+            (0..600).find_map(fails_at).unwrap()
+        };
+        assert_eq!(failure(|_| "Unauthorized to CREATE on topics t.".into()).0, 25);
+        let (second, error) = failure(|second| {
+            let missing = if second < 60 { "s, t" } else { "t" };
+            format!(
+                "Internal topics are missing: {missing}; Creation failed: t (The throttling quota has been exceeded.)."
+            )
+        });
+        assert!(
+            second == 150 && error.contains("controller_mutation_rate"),
+            "{second}: {error}"
+        );
     }
 
     #[test]

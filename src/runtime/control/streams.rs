@@ -138,7 +138,7 @@ impl StreamsControl {
             if let Some(error) = member.step(self.group.as_mut(), now, None) {
                 member.on_fatal(&self.topologies, error);
             }
-            if let Some(error) = member.monitor.take_expired(now.elapsed, b.config.missing_topic_timeout) {
+            if let Some(error) = member.monitor.take_expired(now.elapsed, &b.config) {
                 member.link.notify(ToThread::Failed(error));
             }
             wake_ms = wake_ms.min(member.membership.next_wake_ms());

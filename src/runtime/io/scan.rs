@@ -1,10 +1,6 @@
 //! Reads offset ranges of partitions. [`Scan`] is polled, and [`BlockingScan`] waits for the records.
 
-use std::{
-    ops::Range,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use super::{
     retry::{AttemptResult, Failure, retry_if_missing},
@@ -12,7 +8,7 @@ use super::{
 };
 use crate::{
     cluster::{
-        Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition,
+        Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, RecordBatch, Throttling, TopicPartition,
         Waker,
     },
     dsl::engine::RawRecord,
@@ -32,6 +28,7 @@ pub(crate) type Ranges = Vec<(TopicPartition, Range<i64>)>;
 pub(in crate::runtime) struct Scan {
     consumer: Option<Box<dyn Consumer>>,
     ranges: Ranges,
+    throttling: Throttling,
 }
 
 /// The next records of a range.
@@ -100,11 +97,16 @@ impl Scan {
         if let Some(consumer) = &mut consumer {
             for (partition, range) in unread() {
                 consumer
-                    .assign(partition, StartOffset::At(range.start))
+                    .assign_range(partition, range.clone())
                     .map_err(retry_if_missing)?;
             }
         }
-        Ok(Self { consumer, ranges })
+        let throttling = cluster.throttling();
+        Ok(Self {
+            consumer,
+            ranges,
+            throttling,
+        })
     }
 
     /// Succeeds once all records have been visited, or `visit` has returned false.
@@ -131,8 +133,9 @@ impl Scan {
             ScanBatch::fetch(consumer.as_mut(), partition, range, BATCH_RECORDS).map_err(retry_if_missing)?
         else {
             let message = format!(
-                "start-up cannot read up to offset {}: the partition has no leader, or a transaction is still open",
-                range.end
+                "start-up cannot read up to offset {}: the partition has no leader, or a transaction is still open{}",
+                range.end,
+                self.throttling.hint()
             );
             let error = Error::new(ErrorKind::Retry, message).at(partition.topic.clone(), partition.partition);
             return Err(Failure::Pending(error));
@@ -149,6 +152,8 @@ pub struct BlockingScan {
     /// The caller assigns each partition at the start of its range.
     pub consumer: Box<dyn Consumer>,
     waker: Arc<ThreadWaker>,
+    /// The delays that do not count towards the timeout of a read. Default: none.
+    pub throttling: Throttling,
 }
 
 impl BlockingScan {
@@ -163,7 +168,11 @@ impl BlockingScan {
     ) -> Result<Self, ClusterError> {
         let waker = Arc::new(ThreadWaker::default());
         let consumer = open(&ConsumerConfig::new(client_id, isolation), waker.clone())?;
-        Ok(Self { consumer, waker })
+        Ok(Self {
+            consumer,
+            waker,
+            throttling: Throttling::default(),
+        })
     }
 
     /// Passes one batch of each range to `visit`, in rounds, and returns whether all ranges were read to their ends. Stops
@@ -177,7 +186,7 @@ impl BlockingScan {
         timeout: Duration,
         mut visit: impl FnMut(&TopicPartition, &ScanBatch) -> Result<bool, E>,
     ) -> Result<bool, E> {
-        let mut progressed_at = Instant::now();
+        let mut idle_time = self.throttling.stopwatch();
         while ranges.iter().any(|(_, range)| !range.is_empty()) {
             let (mut is_idle, mut should_continue) = (true, true);
             self.consumer.serve()?;
@@ -185,10 +194,10 @@ impl BlockingScan {
                 if let Some(batch) = ScanBatch::fetch(self.consumer.as_mut(), partition, range, BLOCKING_BATCH_RECORDS)?
                 {
                     should_continue &= visit(partition, &batch)?;
-                    (is_idle, progressed_at) = (false, Instant::now());
+                    (is_idle, idle_time) = (false, self.throttling.stopwatch());
                 }
             }
-            let left = timeout.saturating_sub(progressed_at.elapsed());
+            let left = timeout.saturating_sub(idle_time.elapsed());
             if !should_continue || (is_idle && left.is_zero()) {
                 return Ok(false);
             }

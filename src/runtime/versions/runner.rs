@@ -13,7 +13,7 @@ use super::{
     service::{Phase, Service, Switch},
 };
 use crate::{
-    clock::Now,
+    clock::{Now, unthrottled},
     cluster::Waker,
     error::{Error, Result},
     log_throttle,
@@ -44,10 +44,9 @@ impl VersionRunner {
         let (now, promotion) = (Rc::new(Cell::new(now)), Rc::<RefCell<Option<Switch>>>::default());
         let (clock, own, seen) = (now.clone(), b.clone(), promotion.clone());
         role.set_reader(waker.clone());
-        let watcher = Steps::new(
-            move || clock.get(),
-            async move |timer| watch(timer, &own, &role, waker, &seen).await,
-        );
+        let watcher = Steps::new(unthrottled(&*b.cluster, move || clock.get()), async move |timer| {
+            watch(timer, &own, &role, waker, &seen).await
+        });
         Self {
             b,
             now,
@@ -94,10 +93,9 @@ impl VersionRunner {
             let (clock, b, request) = (self.now.clone(), self.b.clone(), switch.request);
             (
                 request,
-                Steps::new(
-                    move || clock.get(),
-                    async move |timer| coordinator::run(timer, &b, b.service_name(), &switch).await,
-                ),
+                Steps::new(unthrottled(&*b.cluster, move || clock.get()), async move |timer| {
+                    coordinator::run(timer, &b, b.service_name(), &switch).await
+                }),
                 now,
             )
         });

@@ -33,6 +33,10 @@ impl Producer for BuggyProducer {
         self.0.measure(record, above)
     }
 
+    fn accept_copies(&mut self, topic: &str, max_bytes: usize) {
+        self.0.accept_copies(topic, max_bytes);
+    }
+
     fn take_refused(&mut self) -> Vec<RefusedRecord> {
         self.0.take_refused()
     }

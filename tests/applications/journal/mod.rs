@@ -1,5 +1,6 @@
 //! Versions of a service: journals, followers and promotions.
 mod following;
+mod large_records;
 mod promotion;
 mod rejections;
 mod sorted;

@@ -151,7 +151,12 @@ pub(crate) async fn committed(
     let version = connection.version::<OffsetFetchRequest>(offsets::VERSIONS)?;
     let request = offsets::fetch_request(version, group_id, identity, partitions, require_stable);
     let response = connection.request(&request, (version, version)).await?;
-    offsets::fetch_response(version, group_id, response)
+    match offsets::fetch_response(version, group_id, response) {
+        // Apache Kafka returns no offsets for an unknown group, but the protocol also allows this error. For a member,
+        // it means that the group is gone.
+        Err(error) if error.code == GROUP_ID_NOT_FOUND && identity.is_none() => Ok(Vec::new()),
+        offsets => offsets,
+    }
 }
 
 async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCommit>> {

@@ -25,7 +25,9 @@ use kafka_protocol::{
     },
     protocol::StrBytes,
 };
-use millstream_cluster::{Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition, codes::*};
+use millstream_cluster::{
+    Admin, ErrorClass, Isolation, Result, Throttling, TopicId, TopicInfo, TopicPartition, codes::*,
+};
 use tokio::sync::Mutex;
 
 use crate::{
@@ -59,17 +61,24 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) struct WireAdmin {
     pool: Arc<Mutex<Pool>>,
     shared: Arc<Shared>,
+    /// The delays of this client alone. Those of a busy consumer must not keep a call to a dead broker from ending.
+    throttling: Throttling,
 }
 
 impl WireAdmin {
     pub(crate) fn new(shared: Arc<Shared>, client_id: &str) -> Self {
+        let mut settings = shared.settings.clone();
+        settings.throttling = settings.throttling.part();
         Self {
-            pool: Arc::new(Mutex::new(Pool::new(shared.settings.clone(), client_id))),
+            throttling: settings.throttling.clone(),
+            pool: Arc::new(Mutex::new(Pool::new(settings, client_id))),
             shared,
         }
     }
 
-    /// Runs `operation` on the I/O thread, and retries transient errors until `limit` has elapsed.
+    /// Runs `operation` on the I/O thread, and retries transient errors until `limit` has elapsed. Throttled time does
+    /// not count, except that THROTTLING_QUOTA_EXCEEDED is returned after `limit` in real time: a quota can take hours
+    /// to admit all topics, so the caller must get the chance to stop.
     pub(crate) fn run<A: Send + Sync + 'static, T: Send + 'static>(
         &self,
         limit: Duration,
@@ -78,12 +87,17 @@ impl WireAdmin {
     ) -> Result<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
         let pool = self.pool.clone();
-        let deadline = Instant::now() + limit;
+        let (began, stopwatch) = (Instant::now(), self.throttling.stopwatch());
+        let own = stopwatch.clone();
+        let has_time = move |code| match code {
+            THROTTLING_QUOTA_EXCEEDED => began.elapsed() + RETRY_BACKOFF < limit,
+            _ => own.elapsed() + RETRY_BACKOFF < limit,
+        };
         self.shared.spawn(async move {
             let mut pool = pool.lock().await;
             let response = loop {
                 match operation(&mut pool, &arguments).await {
-                    Err(error) if error.class == ErrorClass::Retry && Instant::now() + RETRY_BACKOFF < deadline => {
+                    Err(error) if error.class == ErrorClass::Retry && has_time(error.code) => {
                         if error.code == UNKNOWN_SERVER_ERROR {
                             warn_of_retry(&error.message);
                         }
@@ -96,13 +110,20 @@ impl WireAdmin {
             let _ = sender.send(response);
         });
         // Wait 200 ms longer than `limit`, so that the operation can return its own, more specific error.
-        match receiver.recv_timeout(limit + Duration::from_millis(200)) {
-            Ok(response) => response,
-            Err(_) => Err(retry(
+        while let Some(left) = (limit + Duration::from_millis(200)).checked_sub(stopwatch.elapsed()) {
+            match receiver.recv_timeout(left.max(RETRY_BACKOFF)) {
+                Ok(response) => return response,
+                Err(mpsc::RecvTimeoutError::Timeout) => {}
+                Err(mpsc::RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        let timed_out = |_| {
+            Err(retry(
                 TIMED_OUT,
                 format!("the cluster did not respond within {limit:?}"),
-            )),
-        }
+            ))
+        };
+        receiver.try_recv().unwrap_or_else(timed_out)
     }
 }
 
@@ -364,9 +385,22 @@ impl Admin for WireAdmin {
 
     fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>> {
         let wanted = (topics.to_vec(), name.to_owned());
-        self.run(timeout, wanted, move |pool, wanted| {
+        let values = self.run(timeout, wanted, move |pool, wanted| {
             topic_configs::describe_setting(pool, &wanted.0, &wanted.1).boxed()
-        })
+        });
+        match values {
+            Err(error) if error.code == UNSUPPORTED_VERSION => {
+                self.shared.settings.describe_configs_warning.call_once(|| {
+                    tracing::warn!(
+                        %error,
+                        "the cluster does not offer DescribeConfigs, so the settings of topics are neither checked nor \
+                         used, and no ACL changes that; docs/providers.md lists the effects"
+                    );
+                });
+                Ok(vec![None; topics.len()])
+            }
+            values => values,
+        }
     }
 
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {

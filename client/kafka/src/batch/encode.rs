@@ -34,7 +34,7 @@ pub(crate) struct ProducerIdentity {
 }
 
 /// A batch that still accepts records.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Builder {
     bytes: Vec<u8>,
     count: i32,
@@ -119,6 +119,19 @@ impl Builder {
         let offset_delta = zigzag(i64::from(self.count));
         self.count += 1;
         (zigzag(timestamp.wrapping_sub(self.first_timestamp)), offset_delta)
+    }
+
+    /// Seals the batch with the first codec that makes it fit into `limit` bytes, or else with the best one. The codec
+    /// of the record's first producer is unknown. Gzip comes first, because every Kafka service accepts it.
+    pub(crate) fn seal_within(self, limit: usize) -> SealedBatch {
+        let seal = |codec, level| self.clone().seal(&mut Compressor::new(codec, level), &mut Vec::new());
+        let mut best = seal(Codec::Gzip, None);
+        for (codec, level) in [(Codec::Zstd, Some(9)), (Codec::Lz4, None), (Codec::Gzip, Some(9))] {
+            if best.bytes.len() > limit {
+                best = std::cmp::min_by_key(best, seal(codec, level), |sealed| sealed.bytes.len());
+            }
+        }
+        best
     }
 
     /// Compresses the records if that makes them smaller, and fills in the header. `spare` is a scratch buffer.

@@ -43,18 +43,52 @@ impl RecordSizer {
         }
     }
 
-    pub(crate) fn measure(&self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
-        let bytes = max_record_bytes(record);
-        if bytes > self.request_bytes {
-            let limit = format!("max.request.size, {} bytes", self.request_bytes);
-            return Err(ClusterError::too_large(bytes, &limit));
+    #[cfg(feature = "rdkafka")]
+    pub(crate) fn compresses(&self) -> bool {
+        self.codec != Codec::None
+    }
+
+    /// Returns the sizer for librdkafka's topics of copies, which are always compressed.
+    #[cfg(feature = "rdkafka")]
+    pub(crate) fn for_copies(&self, max_bytes: usize) -> Self {
+        Self {
+            request_bytes: max_bytes,
+            codec: if self.compresses() { self.codec } else { Codec::Lz4 },
+            level: None,
+            is_exact: false,
         }
-        if bytes + HEADER_BYTES <= above {
+    }
+
+    /// Fails if a record exceeds `max.request.size`.
+    pub(crate) fn check(&self, record: &ProducerRecord<'_>) -> Result<()> {
+        match max_record_bytes(record) {
+            bytes if bytes > self.request_bytes => {
+                let limit = format!("max.request.size, {} bytes", self.request_bytes);
+                Err(ClusterError::too_large(bytes, &limit))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// For a topic of copies, `copy_limit` is the size above which a record is compressed on its own.
+    pub(crate) fn measure(
+        &self,
+        record: &ProducerRecord<'_>,
+        above: usize,
+        copy_limit: Option<usize>,
+    ) -> Result<Option<RecordSize>> {
+        if copy_limit.is_none() {
+            self.check(record)?;
+        }
+        if max_record_bytes(record) + HEADER_BYTES <= above {
             return Ok(None);
         }
         let mut batch = Builder::new(Vec::new());
         batch.push(0, record.key, record.value, record.headers);
-        let sealed = batch.seal(&mut Compressor::new(self.codec, self.level), &mut Vec::new());
+        let sealed = match copy_limit.filter(|limit| batch.len() > *limit) {
+            Some(limit) => batch.seal_within(limit),
+            None => batch.seal(&mut Compressor::new(self.codec, self.level), &mut Vec::new()),
+        };
         let size = if self.is_exact {
             RecordSize::Exact
         } else {

@@ -13,6 +13,7 @@ pub(crate) mod frame;
 pub(crate) mod metadata;
 mod open;
 mod properties;
+pub(crate) mod quota;
 mod rejections;
 mod request;
 pub(crate) mod reserved;

@@ -10,7 +10,7 @@ use kafka_protocol::{
     protocol::{Decodable, StrBytes},
 };
 use millstream_cluster::{
-    ClusterError, Result,
+    ClusterError, Result, Throttling,
     codes::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, UNSUPPORTED_VERSION},
 };
 use tokio::{
@@ -22,7 +22,7 @@ use super::{
     Address, ApiVersions, Frame, Request, Settings, Transport, codes, diagnosis,
     errors::{fatal, malformed, retry},
     frame::{encode, encode_frame},
-    sasl,
+    quota, sasl,
     tls::explain_tls_error,
 };
 
@@ -30,9 +30,8 @@ use super::{
 const MAX_FRAME_BYTES: usize = 64 << 20;
 /// The first bytes of a TLS alert, which a TLS listener sends in place of a response length.
 const TLS_ALERT: [u8; 2] = [21, 3];
-/// The APIs whose responses do not start with a throttle time: ApiVersions, SaslHandshake and SaslAuthenticate.
-const WITHOUT_THROTTLE: [i16; 3] = [18, 17, 36];
-const MAX_THROTTLE: Duration = Duration::from_secs(60);
+/// The APIs that a broker serves before authentication: ApiVersions, SaslHandshake and SaslAuthenticate.
+const HANDSHAKE: [i16; 3] = [18, 17, 36];
 /// A connection is not reused if its SASL session expires within this time. For a session shorter than two minutes, the
 /// margin is a quarter of the session's lifetime.
 const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
@@ -72,6 +71,7 @@ pub(crate) struct ConnectionParts {
     pub(crate) request_timeout: Duration,
     /// When the SASL session expires. The connection must be replaced before then.
     pub(crate) session_end: Option<Instant>,
+    pub(crate) throttling: Throttling,
 }
 
 impl Connection {
@@ -207,6 +207,7 @@ impl Connection {
             client_id: self.client_id,
             request_timeout: self.settings.request_timeout,
             session_end: self.session_end,
+            throttling: self.settings.throttling,
         }
     }
 
@@ -267,10 +268,9 @@ impl Connection {
             return Err(malformed("correlation id"));
         }
         self.last_used = Instant::now();
-        if !WITHOUT_THROTTLE.contains(&frame.key) {
-            self.is_accepted = true;
-            self.throttled_until = throttle(&response).map(|pause| self.last_used + pause);
-        }
+        self.is_accepted |= !HANDSHAKE.contains(&frame.key);
+        let throttle_ms = quota::throttle_ms(frame.key, &response);
+        self.throttled_until = quota::record(&self.settings.throttling, frame.key, throttle_ms, self.last_used);
         Ok(response)
     }
 
@@ -333,11 +333,4 @@ impl Connection {
             }
         }
     }
-}
-
-/// Returns the throttle time at the start of a response.
-fn throttle(response: &[u8]) -> Option<Duration> {
-    let millis = i32::from_be_bytes(*response.first_chunk()?);
-    let millis = u64::try_from(millis).ok().filter(|&millis| millis > 0)?;
-    Some(Duration::from_millis(millis).min(MAX_THROTTLE))
 }

@@ -1,10 +1,10 @@
 //! Connection settings from the user's properties: addresses, security and timeouts.
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Once},
     time::Duration,
 };
 
-use millstream_cluster::Result;
+use millstream_cluster::{Result, Throttling};
 use tokio::sync::Semaphore;
 
 #[cfg(feature = "kerberos")]
@@ -44,6 +44,9 @@ pub struct Settings {
     pub(super) max_idle: Duration,
     pub(super) connect_permits: Arc<Semaphore>,
     pub(super) rejections: Arc<Mutex<Rejections>>,
+    pub(crate) throttling: Throttling,
+    /// Logs that the brokers lack DescribeConfigs.
+    pub(crate) describe_configs_warning: Arc<Once>,
 }
 
 /// Never shows credentials.
@@ -97,6 +100,8 @@ impl Settings {
             tls,
             sasl: sasl.map(Arc::new),
             rejections: Arc::default(),
+            throttling: Throttling::default(),
+            describe_configs_warning: Arc::new(Once::new()),
             connect_timeout: millis(properties, "socket.connection.setup.timeout.ms")?
                 .unwrap_or(Duration::from_secs(5)),
             request_timeout: request_timeout(properties, "")?.unwrap_or(CONTROL_TIMEOUT),

@@ -102,6 +102,12 @@ impl NativeConsumer {
             }
             match find_leader(&self.brokers, key, assigned, now) {
                 LeaderLookup::Leader(node, requested) => {
+                    let source = assigned.replica(now).unwrap_or(node);
+                    if let Some(&until) = self.throttled_until.get(&source).filter(|until| now < **until) {
+                        assigned.await_quota(until);
+                        self.brokers.wake_at(until);
+                        continue;
+                    }
                     needs_refresh |= assigned.check_unreachable(node, now);
                     let needs_list_offsets = matches!(assigned.next, NextFetch::Find(_));
                     let node = assigned.replica(now).filter(|_| !needs_list_offsets).unwrap_or(node);
@@ -140,6 +146,11 @@ impl NativeConsumer {
             partitions().all(AssignedPartition::is_at_end),
         );
         let avoids_followers = partitions().any(|assigned| assigned.avoids_followers(now));
+        let offsets_left = partitions().map(AssignedPartition::offsets_left).max();
+        let partition_bytes = self
+            .sizes
+            .for_offsets(offsets_left.unwrap_or(0))
+            .min(self.partition_bytes());
         let Some(lane) = self.free_lane(node, all_at_end, now) else {
             return false;
         };
@@ -148,7 +159,8 @@ impl NativeConsumer {
         } else {
             self.max_wait(node, lane, now)
         };
-        let mut request = requests::fetch(&requested, self.isolation, &self.settings, self.partition_bytes(), wait);
+        let mut request = requests::fetch(&requested, self.isolation, &self.settings, partition_bytes, wait);
+        request.max_bytes = self.sizes.response_bytes();
         if avoids_followers {
             request.rack_id = StrBytes::default();
         }

@@ -8,6 +8,7 @@ mod error_code_tests;
 pub(crate) mod errors;
 mod fetch_planner;
 mod fetch_response;
+mod fetch_sizes;
 mod partition;
 mod requests;
 mod response_handler;
@@ -16,6 +17,7 @@ mod settings;
 mod tests;
 
 use std::{
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -28,6 +30,7 @@ use rustc_hash::FxHashMap;
 
 pub(crate) use self::settings::Settings;
 use self::{
+    fetch_sizes::FetchSizes,
     partition::{AssignedPartition, NextFetch},
     requests::FetchPosition,
 };
@@ -61,6 +64,9 @@ pub(crate) struct NativeConsumer {
     other_partitions_ready: bool,
     /// When each fetch connection was last used. The key is the broker ID and the connection's index, or *lane*.
     lane_last_used: FxHashMap<(i32, u8), Instant>,
+    /// The end of the last delay that each broker has imposed. A quota applies to all lanes together.
+    throttled_until: FxHashMap<i32, Instant>,
+    sizes: FetchSizes,
     /// The admin client for `bounds`, which blocks. It connects on first use.
     admin: Box<dyn Admin>,
     failures: ReadFailures,
@@ -78,6 +84,8 @@ impl NativeConsumer {
             assignment_being_read: None,
             other_partitions_ready: false,
             isolation: config.isolation,
+            throttled_until: FxHashMap::default(),
+            sizes: FetchSizes::new(settings.response_bytes),
             settings,
             partitions: FxHashMap::default(),
             decompressor: Decompressor::default(),
@@ -108,11 +116,12 @@ impl NativeConsumer {
         }
     }
 
-    fn start(&mut self, partition: &TopicPartition, next: NextFetch) {
+    fn start(&mut self, partition: &TopicPartition, next: NextFetch, stop_at: i64) {
         self.last_assignment_id += 1;
         self.brokers.track_topic(&partition.topic, Instant::now());
-        self.partitions
-            .insert(partition.clone(), AssignedPartition::new(self.last_assignment_id, next));
+        let mut assigned = AssignedPartition::new(self.last_assignment_id, next);
+        assigned.stop_at = stop_at;
+        self.partitions.insert(partition.clone(), assigned);
         self.needs_requests = true;
         self.poll_brokers(None);
     }
@@ -120,7 +129,12 @@ impl NativeConsumer {
 
 impl Consumer for NativeConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
-        self.start(partition, start.into());
+        self.start(partition, start.into(), i64::MAX);
+        Ok(())
+    }
+
+    fn assign_range(&mut self, partition: &TopicPartition, offsets: Range<i64>) -> Result<()> {
+        self.start(partition, NextFetch::At(offsets.start), offsets.end);
         Ok(())
     }
 
@@ -141,7 +155,7 @@ impl Consumer for NativeConsumer {
             );
             return Err(ClusterError::new(ErrorClass::Fatal, 42, message).at(partition.clone()));
         }
-        self.start(partition, NextFetch::At(offset));
+        self.start(partition, NextFetch::At(offset), i64::MAX);
         Ok(())
     }
 

@@ -68,6 +68,8 @@ pub(super) struct AssignedPartition {
     pub(super) first_gap: Option<i64>,
     pub(super) epochs: LeaderEpochs,
     pub(super) next: NextFetch,
+    /// No fetch begins at this offset or above.
+    pub(super) stop_at: i64,
     /// The leader epoch of the last fetched batch, or -1.
     pub(super) last_epoch: i32,
     pub(super) is_in_flight: bool,
@@ -111,6 +113,7 @@ impl AssignedPartition {
             first_gap: None,
             epochs: LeaderEpochs::default(),
             next,
+            stop_at: i64::MAX,
             last_epoch: -1,
             is_in_flight: false,
             served_count: 0,
@@ -141,9 +144,24 @@ impl AssignedPartition {
     /// bytes are buffered.
     pub(super) fn needs_fetch(&self, buffer_limit: usize) -> bool {
         !self.is_in_flight
+            && self.offsets_left() > 0
             && !self.is_corrupt
             && self.failure.is_none()
             && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= buffer_limit
+    }
+
+    /// Returns the number of offsets that the caller needs beyond those that have been fetched.
+    pub(super) fn offsets_left(&self) -> i64 {
+        match self.next {
+            NextFetch::At(next) => self.stop_at.saturating_sub(next),
+            NextFetch::Find(_) => i64::MAX,
+        }
+    }
+
+    /// Waits for a quota. The broker is alive, so the time until then does not count as a failure to read.
+    pub(super) fn await_quota(&mut self, until: Instant) {
+        (self.is_in_flight, self.unsent_since) = (false, None);
+        self.waiting_since = Some(until);
     }
 
     /// Returns whether the end of the log is still unknown, in which case the fetch must not wait for records.
@@ -335,7 +353,7 @@ impl AssignedPartition {
         };
         self.log_end = Some(end);
         self.high_watermark = Some(response.high_watermark);
-        self.end = (next >= end && !self.is_corrupt).then_some(next);
+        self.end = (next >= end.min(self.stop_at) && !self.is_corrupt).then_some(next);
         false
     }
 

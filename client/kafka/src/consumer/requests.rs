@@ -76,7 +76,6 @@ pub(super) fn fetch(
         .with_replica_id(BrokerId(-1))
         .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
         .with_min_bytes(settings.min_bytes)
-        .with_max_bytes(bytes(settings.response_bytes))
         .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
         // Do not create a fetch session.
         .with_session_epoch(-1)

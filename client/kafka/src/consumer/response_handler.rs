@@ -1,5 +1,5 @@
 //! Routes Fetch and ListOffsets responses to their partitions.
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kafka_protocol::{messages::ListOffsetsResponse, protocol::Decodable};
 use millstream_cluster::{Result, TopicPartition};
@@ -19,19 +19,17 @@ use crate::{
 
 impl NativeConsumer {
     pub(super) fn handle_response(&mut self, event: BrokerResponse<RequestTag>, now: Instant) {
-        let BrokerResponse {
-            node,
-            purpose,
-            response,
-        } = event;
+        let BrokerResponse { node, response } = event;
         let (version, body) = (response.version, response.body);
+        let throttled_until = response.throttled_until;
+        if let Some(until) = throttled_until {
+            let known = self.throttled_until.entry(node).or_insert(until);
+            *known = until.max(*known);
+        }
         let outcome = match &response.tag {
             RequestTag::Fetch(requested) => body.and_then(|mut body| {
                 let response = Response::read(&mut body, version).map_err(|_| malformed("Fetch"))?;
-                if let Ok(throttle @ 1..) = u64::try_from(response.throttle_ms) {
-                    self.brokers
-                        .throttle(node, purpose, now + Duration::from_millis(throttle));
-                }
+                self.sizes.observe(&response);
                 self.handle_fetch(requested, response, now)
             }),
             RequestTag::ListOffsets(requested) => body.and_then(|mut body| {
@@ -46,6 +44,11 @@ impl NativeConsumer {
             if let Some(assigned) =
                 current_assignment(&mut self.partitions, requested).filter(|assigned| assigned.is_in_flight)
             {
+                // A broker responds to a throttled fetch without any partition.
+                if let (Ok(()), Some(until)) = (&outcome, throttled_until) {
+                    assigned.await_quota(until);
+                    continue;
+                }
                 let reason = outcome
                     .as_ref()
                     .err()

@@ -16,7 +16,7 @@ use std::{
     time::Instant,
 };
 
-use millstream_cluster::ClusterError;
+use millstream_cluster::{ClusterError, Throttling};
 
 pub(crate) use super::control::CoordinatorType;
 use super::{
@@ -45,10 +45,9 @@ pub(crate) enum Purpose {
     Transaction,
 }
 
-/// A response and the connection that it came from.
+/// A response and the broker that it came from.
 pub(crate) struct BrokerResponse<T> {
     pub(crate) node: i32,
-    pub(crate) purpose: Purpose,
     pub(crate) response: Response<T>,
 }
 
@@ -167,11 +166,9 @@ impl<T> Brokers<T> {
         link.channel()
     }
 
-    /// Sends nothing on this connection before `until`, because a quota is exceeded.
-    pub(crate) fn throttle(&mut self, node: i32, purpose: Purpose, until: Instant) {
-        if let Some((_, _, link)) = self.links.iter_mut().find(|(n, p, _)| (*n, *p) == (node, purpose)) {
-            link.throttle(until);
-        }
+    /// Returns the delays of all clients of the cluster.
+    pub(crate) fn throttling(&self) -> &Throttling {
+        &self.shared.settings.throttling
     }
 
     pub(crate) fn wake_at(&mut self, at: Instant) {
@@ -199,15 +196,11 @@ impl<T> Brokers<T> {
             self.links.iter_mut().for_each(|(_, _, link)| link.close());
         }
         let mut context = Context::from_waker(&self.waker);
-        for (node, purpose, link) in &mut self.links {
+        for (node, _, link) in &mut self.links {
             match link.poll(now, &mut context) {
                 None => {}
                 Some(LinkEvent::Response(response)) => {
-                    return Some(BrokerResponse {
-                        node: *node,
-                        purpose: *purpose,
-                        response,
-                    });
+                    return Some(BrokerResponse { node: *node, response });
                 }
                 Some(LinkEvent::Failed(error)) => {
                     // The broker's address may have changed.

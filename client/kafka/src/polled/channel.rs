@@ -21,7 +21,7 @@ use super::{
     incoming::Incoming,
     outgoing::{Body, Outgoing},
 };
-use crate::connection::{ApiVersions, ConnectionParts, Frame, Request, errors::retry};
+use crate::connection::{ApiVersions, ConnectionParts, Frame, Request, errors::retry, quota};
 
 /// A connection is replaced this long before its SASL session expires. The margin is at most a quarter of the session.
 const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
@@ -49,6 +49,8 @@ pub(crate) struct Response<T> {
     /// The response body, as a slice of its frame. After the error `NOT_SENT`, the request has had no effect. After
     /// `LOST` or `TIMED_OUT`, the request may have taken effect.
     pub(crate) body: Result<Bytes>,
+    /// The end of the delay that the response imposes because of a quota. Produce has it at the end of the body instead.
+    pub(crate) throttled_until: Option<Instant>,
 }
 
 /// A connection whose requests carry a tag of type `T`, which is returned with the response.
@@ -112,9 +114,12 @@ impl<T> Channel<T> {
         self.retire_at.is_some_and(|retire_at| retire_at <= now)
     }
 
-    pub(crate) fn throttle_until(&mut self, until: Instant) {
+    /// Sends nothing during the throttle time of a response to the API `key`, and returns when that ends.
+    pub(crate) fn throttle(&mut self, key: i16, throttle_ms: i32, now: Instant) -> Option<Instant> {
+        let until = quota::record(&self.parts.throttling, key, throttle_ms, now)?;
         self.throttled_until = self.throttled_until.max(Some(until));
         self.timeouts_from = self.timeouts_from.max(until);
+        Some(until)
     }
 
     /// Queues a `kafka-protocol` request in the highest version in `ours` that the broker supports. It is written by
@@ -188,6 +193,7 @@ impl<T> Channel<T> {
             tag: request.tag,
             version: request.frame.version,
             body: Err(error),
+            throttled_until: None,
         })
     }
 
@@ -246,7 +252,9 @@ impl<T> Channel<T> {
             return Err(unexpected());
         }
         let request = self.pending.pop_front().ok_or_else(unexpected)?;
+        let key = request.frame.key;
         Ok(Response {
+            throttled_until: self.throttle(key, quota::throttle_ms(key, &frame), self.polled),
             tag: request.tag,
             version: request.frame.version,
             body: Ok(frame),

@@ -235,7 +235,7 @@ impl Control {
     }
 
     fn handle_response(&mut self, response: Response<RequestTag>, now: Instant) {
-        let Response { tag, version, body } = response;
+        let Response { tag, version, body, .. } = response;
         let outcome = match tag {
             RequestTag::Metadata => {
                 let known = body.and_then(|body| decode_metadata(body, version));

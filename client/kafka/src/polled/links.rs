@@ -137,12 +137,6 @@ impl<T> Link<T> {
         }
     }
 
-    pub(super) fn throttle(&mut self, until: Instant) {
-        if let State::Open(channel) = &mut self.state {
-            channel.throttle_until(until);
-        }
-    }
-
     /// Returns when the link must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let expiring = self.expiring.as_ref().and_then(|channel| channel.wake_at());

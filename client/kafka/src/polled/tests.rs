@@ -169,7 +169,7 @@ impl Client {
         let mut responses = Vec::new();
         self.poll_until(|_, event| {
             if let Some(event) = event {
-                assert_eq!((event.node, event.purpose), (7, Purpose::ListOffsets));
+                assert_eq!(event.node, 7);
                 let body = event.response.body.map(|body| body.len()).map_err(|error| error.code);
                 responses.push((event.response.tag, body));
             }

@@ -85,6 +85,9 @@ fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
             "the group has members of another kind: stop them, or give this application another ID. Members that have \
              stopped without leaving expire after their session timeout"
         }
+        (Call::CreateTopics | Call::DeleteTopics, THROTTLING_QUOTA_EXCEEDED) => {
+            "the quota for creating and deleting partitions (controller_mutation_rate) is used up for now"
+        }
         (Call::Membership, INVALID_GROUP_ID) => "set a non-empty application ID",
         (Call::Membership, INVALID_SESSION_TIMEOUT) => {
             "the session timeout must be between group.min.session.timeout.ms and group.max.session.timeout.ms of the \

@@ -266,7 +266,14 @@ impl Producer for NativeProducer {
     }
 
     fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
-        self.sizer.measure(record, above)
+        self.sizer
+            .measure(record, above, self.accumulator.copy_limit(record.topic.0))
+    }
+
+    fn accept_copies(&mut self, topic: &str, max_bytes: usize) {
+        if let Ok(topic) = self.topic(topic) {
+            self.accumulator.accept_copies(topic.0, max_bytes);
+        }
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

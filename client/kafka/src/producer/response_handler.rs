@@ -1,6 +1,7 @@
 //! Handles broker responses for the producer.
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::ApiKey;
 use millstream_cluster::{
     ClusterError, ErrorClass, Result, Step,
     codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR},
@@ -29,8 +30,8 @@ const INIT_BACKOFF: Duration = Duration::from_millis(20);
 
 impl NativeProducer {
     pub(super) fn handle_response(&mut self, event: BrokerResponse<Tag>, now: Instant) {
-        let BrokerResponse { node, response, .. } = event;
-        let Response { tag, version, body } = response;
+        let BrokerResponse { node, response } = event;
+        let Response { tag, version, body, .. } = response;
         match tag {
             Tag::Produce(sent_batches) => self.handle_produce_response(node, &sent_batches, version, body, now),
             Tag::InitProducerId => {
@@ -106,10 +107,9 @@ impl NativeProducer {
         match read {
             Ok(0) => {}
             Ok(throttled_ms) => {
-                let until = now + Duration::from_millis(u64::try_from(throttled_ms).unwrap_or(0));
-                if let Some(channel) = self.brokers.channel(node, Purpose::Produce, now) {
-                    channel.throttle_until(until);
-                }
+                let channel = self.brokers.channel(node, Purpose::Produce, now);
+                let until = channel.and_then(|channel| channel.throttle(ApiKey::Produce as i16, throttled_ms, now));
+                accumulator.await_quota(until.unwrap_or(now));
             }
             Err(_) => {
                 sent_batches
@@ -159,6 +159,7 @@ impl NativeProducer {
                 let last = match failure.last_error_code.filter(|_| failure.code == DELIVERY_TIMED_OUT) {
                     Some(0) => "; the connection was lost".to_owned(),
                     Some(code) => format!("; the last response was {}", describe(code.into())),
+                    None if failure.code == DELIVERY_TIMED_OUT => self.brokers.throttling().hint(),
                     None => String::new(),
                 };
                 let count = failure.records;
@@ -250,6 +251,7 @@ impl NativeProducer {
             OperationResult::TimedOut => {
                 let message = "the coordinator has aborted the transaction (INVALID_PRODUCER_EPOCH): it timed out \
                                (transaction.timeout.ms), or another producer has taken its transactional ID";
+                let message = format!("{message}{}", self.brokers.throttling().hint());
                 self.failed = Some(ClusterError::new(ErrorClass::AbortTransaction, 47, message));
             }
             OperationResult::Failed(class) => {

@@ -127,8 +127,9 @@ impl RdConsumer {
         waker: Arc<dyn Waker>,
     ) -> Result<Self> {
         let checks = LogChecks::new(wire, config, &waker);
-        let handle =
-            ConsumerHandle::new(settings, waker).map_err(|e| cluster_error(Call::Setup, e, "consumer", None))?;
+        let throttling = wire.shared.settings.throttling.clone();
+        let handle = ConsumerHandle::new(settings, throttling, waker)
+            .map_err(|e| cluster_error(Call::Setup, e, "consumer", None))?;
         Ok(Self {
             partitions: FxHashMap::default(),
             handle,

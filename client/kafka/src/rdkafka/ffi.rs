@@ -16,10 +16,10 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
         mpsc,
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use millstream_cluster::{ProducerRecord, RecordPrint, Waker};
+use millstream_cluster::{ProducerRecord, RecordPrint, Throttling, Waker};
 use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
 use rdkafka_sys::{self as sys, rd_kafka_type_t as Kind};
 
@@ -27,7 +27,7 @@ use super::{
     deliveries::{Deliveries, Refused},
     outstanding::OutstandingRequests,
 };
-use crate::connection::codes::is_record_error;
+use crate::connection::{codes::is_record_error, quota};
 
 /// How long destroying a client may take before a warning is logged. It continues in the background.
 const DESTROY_DEADLINE: Duration = Duration::from_secs(10);
@@ -116,6 +116,8 @@ fn c_string(text: &str) -> Result<CString> {
 /// The state that callbacks access. It is created before the client and freed after it.
 struct Shared {
     waker: Arc<dyn Waker>,
+    /// With the API whose throttle times librdkafka reports: Fetch or Produce.
+    throttling: (Throttling, i16),
     client_error: Mutex<Option<RawError>>,
     outstanding: OutstandingRequests,
     metadata_responses: AtomicU64,
@@ -138,7 +140,12 @@ unsafe impl Sync for Handle {}
 
 impl Handle {
     /// Creates a client. The error for an unknown or invalid setting contains its name, but never its value.
-    pub(super) fn new(kind: Kind, settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Arc<Self>> {
+    pub(super) fn new(
+        kind: Kind,
+        settings: &[(String, String)],
+        throttling: Throttling,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Arc<Self>> {
         let mut error = [0 as c_char; 512];
         // SAFETY: no preconditions; we own the configuration until `rd_kafka_new` succeeds.
         let conf = unsafe { sys::rd_kafka_conf_new() };
@@ -151,6 +158,7 @@ impl Handle {
         }
         let shared = Box::new(Shared {
             waker,
+            throttling: (throttling, i16::from(kind == Kind::RD_KAFKA_CONSUMER)),
             client_error: Mutex::new(None),
             outstanding: OutstandingRequests::default(),
             metadata_responses: AtomicU64::new(0),
@@ -165,6 +173,7 @@ impl Handle {
             sys::rd_kafka_conf_set_opaque(conf, shared.as_ptr().cast());
             sys::rd_kafka_conf_set_log_cb(conf, Some(on_log));
             sys::rd_kafka_conf_set_error_cb(conf, Some(on_error));
+            sys::rd_kafka_conf_set_throttle_cb(conf, Some(on_throttle));
             if kind == Kind::RD_KAFKA_PRODUCER {
                 sys::rd_kafka_conf_set_dr_msg_cb(conf, Some(on_delivery));
                 #[cfg(unix)]
@@ -296,6 +305,12 @@ extern "C" fn on_error(_: *mut sys::rd_kafka_t, code: c_int, reason: *const c_ch
     let error = RawError::local(code, message);
     *shared.client_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
     shared.waker.wake();
+}
+
+extern "C" fn on_throttle(_: *mut sys::rd_kafka_t, _: *const c_char, _: i32, throttle_ms: c_int, opaque: *mut c_void) {
+    // SAFETY: as in `on_error`; only `Sync` state is touched.
+    let (throttling, api) = &unsafe { &*opaque.cast::<Shared>() }.throttling;
+    quota::record(throttling, *api, throttle_ms, Instant::now());
 }
 
 extern "C" fn on_wake(_: *mut sys::rd_kafka_t, opaque: *mut c_void) {
@@ -462,8 +477,8 @@ impl Drop for PartitionList {
 pub(super) struct ConsumerHandle(Arc<Handle>);
 
 impl ConsumerHandle {
-    pub(super) fn new(settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Self> {
-        Handle::new(Kind::RD_KAFKA_CONSUMER, settings, waker).map(Self)
+    pub(super) fn new(settings: &[(String, String)], throttling: Throttling, waker: Arc<dyn Waker>) -> Result<Self> {
+        Handle::new(Kind::RD_KAFKA_CONSUMER, settings, throttling, waker).map(Self)
     }
 
     /// Detaches a partition's queue from the main queue. Call it before assigning the partition, so that no record
@@ -743,19 +758,25 @@ impl Drop for ProducerHandle {
 }
 
 impl ProducerHandle {
-    pub(super) fn new(settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Self> {
-        let handle = Handle::new(Kind::RD_KAFKA_PRODUCER, settings, waker)?;
+    pub(super) fn new(settings: &[(String, String)], throttling: Throttling, waker: Arc<dyn Waker>) -> Result<Self> {
+        let handle = Handle::new(Kind::RD_KAFKA_PRODUCER, settings, throttling, waker)?;
         Ok(Self {
             topics: Vec::new(),
             handle,
         })
     }
 
-    /// Registers a topic and returns its number, counting from 0.
-    pub(super) fn add_topic(&mut self, name: &str) -> Result<u32> {
+    /// Registers a topic and returns its number, counting from 0. With `uses_lz4`, its batches are compressed.
+    pub(super) fn add_topic(&mut self, name: &str, uses_lz4: bool) -> Result<u32> {
         let name = c_string(name)?;
-        // SAFETY: the client is live, the name is copied, a null configuration means the default.
-        let raw = unsafe { sys::rd_kafka_topic_new(self.handle.raw(), name.as_ptr(), ptr::null_mut()) };
+        // SAFETY: the client is live and the strings are copied. The topic takes over the configuration, which is a copy.
+        let raw = unsafe {
+            let conf = sys::rd_kafka_default_topic_conf_dup(self.handle.raw());
+            if uses_lz4 {
+                sys::rd_kafka_topic_conf_set(conf, c"compression.codec".as_ptr(), c"lz4".as_ptr(), ptr::null_mut(), 0);
+            }
+            sys::rd_kafka_topic_new(self.handle.raw(), name.as_ptr(), conf)
+        };
         let raw = NonNull::new(raw).ok_or_else(|| RawError::local(INVALID_ARG, "not a legal topic name"))?;
         let number = self.topics.len() as u32;
         self.topics.push(Topic {
@@ -964,34 +985,4 @@ impl Drop for GroupMetadata {
 }
 
 #[cfg(all(test, unix))]
-mod tests {
-    use std::{net::TcpListener, time::Instant};
-
-    use super::*;
-
-    #[test]
-    fn an_abandoned_producer_opens_no_connection() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let settings = [
-            (
-                "bootstrap.servers".to_owned(),
-                listener.local_addr().unwrap().to_string(),
-            ),
-            ("reconnect.backoff.ms".to_owned(), "10".to_owned()),
-            ("reconnect.backoff.max.ms".to_owned(), "10".to_owned()),
-            ("enable.sparse.connections".to_owned(), "false".to_owned()),
-        ];
-        let producer = ProducerHandle::new(&settings, Arc::new(millstream_cluster::NoopWaker)).unwrap();
-        let _blocked_call = producer.offsets_sender();
-        listener.incoming().take(3).for_each(drop);
-        drop(producer);
-        listener.set_nonblocking(true).unwrap();
-        let (start, mut connections) = (Instant::now(), 0);
-        while start.elapsed() < Duration::from_millis(500) {
-            connections += usize::from(listener.accept().is_ok());
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        // One may have begun before the drop.
-        assert!(connections <= 1, "{connections} connections");
-    }
-}
+mod tests;

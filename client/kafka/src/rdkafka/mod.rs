@@ -14,7 +14,7 @@ mod settings;
 
 use std::sync::Arc;
 
-use millstream_cluster::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Waker};
+use millstream_cluster::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Throttling, Waker};
 use settings::Properties;
 
 use crate::wire::WireClient;
@@ -46,8 +46,15 @@ impl Librdkafka {
         Ok(Box::new(consumer::RdConsumer::new(&settings, config, wire, waker)?))
     }
 
-    pub(crate) fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+    pub(crate) fn producer(
+        &self,
+        config: &ProducerConfig,
+        throttling: Throttling,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Box<dyn Producer>> {
         let settings = settings::producer(&self.bootstrap, config, &self.properties);
-        Ok(Box::new(producer::RdProducer::new(&settings, config, waker)?))
+        Ok(Box::new(producer::RdProducer::new(
+            &settings, config, throttling, waker,
+        )?))
     }
 }

@@ -11,7 +11,7 @@ use std::{
 
 use millstream_cluster::{
     ClusterError, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize, RefusedRecord,
-    Result, Sent, Step, TopicHandle, TopicPartition, Waker, codes::TIMED_OUT, failpoint::fail_point,
+    Result, Sent, Step, Throttling, TopicHandle, TopicPartition, Waker, codes::TIMED_OUT, failpoint::fail_point,
 };
 use rustc_hash::FxHashMap;
 
@@ -20,6 +20,7 @@ use super::{
     errors::{Call, cluster_error, with_code},
     ffi::{GroupMetadata, PartitionList, ProducerHandle, RawError, describe},
     offsets::CallWorker,
+    settings::without_record_limit,
 };
 use crate::batch::size::RecordSizer;
 
@@ -46,6 +47,10 @@ pub(super) struct RdProducer {
     records_since_poll: u32,
     was_full: bool,
     sizer: RecordSizer,
+    copy_sizer: RecordSizer,
+    /// The topics of copies, and whether each of `names` is one.
+    copy_topics: Vec<Arc<str>>,
+    is_copy: Vec<bool>,
     offsets_timeout_ms: i32,
     /// Whether the offsets of the current commit have been sent.
     offsets_sent: bool,
@@ -54,9 +59,15 @@ pub(super) struct RdProducer {
 }
 
 impl RdProducer {
-    pub(super) fn new(settings: &[(String, String)], config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Self> {
-        let handle =
-            ProducerHandle::new(settings, waker).map_err(|e| cluster_error(Call::Setup, e, "producer", None))?;
+    pub(super) fn new(
+        settings: &[(String, String)],
+        config: &ProducerConfig,
+        throttling: Throttling,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Self> {
+        let (sizer, (settings, max_copy_bytes)) = (RecordSizer::librdkafka(settings), without_record_limit(settings));
+        let handle = ProducerHandle::new(&settings, throttling, waker)
+            .map_err(|e| cluster_error(Call::Setup, e, "producer", None))?;
         Ok(Self {
             handle,
             transactional_id: config.transactional_id.clone().unwrap_or_default(),
@@ -65,7 +76,10 @@ impl RdProducer {
             partition_counts: FxHashMap::default(),
             records_since_poll: 0,
             was_full: false,
-            sizer: RecordSizer::librdkafka(settings),
+            copy_sizer: sizer.for_copies(max_copy_bytes),
+            sizer,
+            copy_topics: Vec::new(),
+            is_copy: Vec::new(),
             offsets_sent: false,
             offsets_calls: None,
             offsets_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
@@ -74,6 +88,13 @@ impl RdProducer {
 
     fn topic_name(&self, topic: u32) -> Arc<str> {
         self.names.get(topic as usize).cloned().unwrap_or_else(|| "?".into())
+    }
+
+    fn sizer(&self, topic: TopicHandle) -> &RecordSizer {
+        match self.is_copy.get(topic.0 as usize) {
+            Some(true) => &self.copy_sizer,
+            _ => &self.sizer,
+        }
     }
 
     fn delivery_error(&self, failure: Undelivered) -> ClusterError {
@@ -166,10 +187,12 @@ impl Producer for RdProducer {
         if let Some(&number) = self.numbers.get(name) {
             return Ok(TopicHandle(number));
         }
-        let number = self.handle.add_topic(name);
+        let is_copy = self.copy_topics.iter().any(|topic| **topic == *name);
+        let number = self.handle.add_topic(name, is_copy && !self.sizer.compresses());
         let number = number.map_err(|e| cluster_error(Call::Setup, e, &format!("topic {name}"), None))?;
         let name: Arc<str> = name.into();
         self.names.push(name.clone());
+        self.is_copy.push(is_copy);
         self.numbers.insert(name, number);
         Ok(TopicHandle(number))
     }
@@ -202,6 +225,11 @@ impl Producer for RdProducer {
     }
 
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
+        self.sizer(record.topic).check(record).map_err(|mut error| {
+            let partition = TopicPartition::new(self.topic_name(record.topic.0), record.partition);
+            error.message = format!("sending to {}-{}: {error}", partition.topic, partition.partition);
+            error.at(partition)
+        })?;
         let timestamp = record.timestamp.map_or(0, nonzero_timestamp);
         match self.handle.produce(record, timestamp) {
             Ok(()) => {
@@ -224,7 +252,14 @@ impl Producer for RdProducer {
     }
 
     fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
-        self.sizer.measure(record, above)
+        self.sizer(record.topic).measure(record, above, None)
+    }
+
+    /// librdkafka chooses the codec for a whole topic, so the limit is of no use.
+    fn accept_copies(&mut self, topic: &str, _max_bytes: usize) {
+        if !self.copy_topics.iter().any(|known| **known == *topic) {
+            self.copy_topics.push(topic.into());
+        }
     }
 
     fn take_refused(&mut self) -> Vec<RefusedRecord> {

@@ -25,7 +25,7 @@ pub(super) enum Fault {
     NoResponse,
     /// The response arrives byte by byte over this time.
     Trickle(Duration),
-    /// A Produce response with this throttle time in milliseconds.
+    /// A response with this throttle time in milliseconds. CreateTopics also fails with THROTTLING_QUOTA_EXCEEDED.
     Throttle(i32),
 }
 
@@ -38,6 +38,8 @@ pub(super) struct State {
     pub(super) dead: Option<usize>,
     /// The broker that accepts connections but never responds.
     pub(super) silent: Option<usize>,
+    /// The APIs that the brokers do not offer.
+    pub(super) missing: Vec<ApiKey>,
     pub(super) max_message_bytes: Option<usize>,
     pub(super) produced_bytes: usize,
     /// The next sequence number of each partition.
@@ -103,13 +105,16 @@ impl Mock {
             }
             let code = match (fault, api) {
                 (Some(Fault::Code(code)), _) => code,
+                (Some(Fault::Throttle(_)), ApiKey::CreateTopics) => 89,
                 (_, ApiKey::CreateTopics | ApiKey::DeleteTopics) if node != state.leader => 41,
                 _ => 0,
             };
             let mut out = BytesMut::new();
             let header = ResponseHeader::default().with_correlation_id(header.correlation_id);
             header.encode(&mut out, api.response_header_version(version)).unwrap();
+            let body_at = out.len();
             match api {
+                ApiKey::ApiVersions => state.api_versions(code).encode(&mut out, version).unwrap(),
                 ApiKey::Metadata => state.metadata(code, fault).encode(&mut out, version).unwrap(),
                 ApiKey::FindCoordinator => state.coordinator(code).encode(&mut out, version).unwrap(),
                 ApiKey::Produce => {
@@ -119,6 +124,9 @@ impl Mock {
                 _ => respond(api, version, code, &mut out),
             }
             drop(state);
+            if let Some(Fault::Throttle(ms)) = fault.filter(|_| api != ApiKey::Produce) {
+                out[body_at..][..4].copy_from_slice(&ms.to_be_bytes());
+            }
             stream.write_all(&(out.len() as u32).to_be_bytes())?;
             let Some(Fault::Trickle(time)) = fault else {
                 stream.write_all(&out)?;
@@ -146,6 +154,12 @@ fn name() -> TopicName {
 }
 
 impl State {
+    fn api_versions(&self, code: i16) -> ApiVersionsResponse {
+        let offered = (0..50).filter(|key| !self.missing.iter().any(|api| *api as i16 == *key));
+        let api = |key| message!(api_versions_response::ApiVersion, api_key: key, max_version: 13);
+        message!(ApiVersionsResponse, api_keys: offered.map(api).collect(), error_code: code)
+    }
+
     fn metadata(&self, code: i16, fault: Option<Fault>) -> MetadataResponse {
         use metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic};
         let mut topic = message!(MetadataResponseTopic, name: Some(name()), error_code: code);
@@ -202,9 +216,9 @@ fn respond(api: ApiKey, version: i16, code: i16, out: &mut BytesMut) {
         }};
     }
     let encoded = match api {
-        ApiKey::ApiVersions => {
-            let api = |key| message!(api_versions_response::ApiVersion, api_key: key, max_version: 13);
-            message!(ApiVersionsResponse, api_keys: (0..50).map(api).collect(), error_code: code).encode(out, version)
+        ApiKey::OffsetFetch => {
+            let group = message!(offset_fetch_response::OffsetFetchResponseGroup, error_code: code);
+            message!(OffsetFetchResponse, groups: vec![group]).encode(out, version)
         }
         ApiKey::CreateTopics => {
             let topic = message!(create_topics_response::CreatableTopicResult, name: name(), error_code: code);

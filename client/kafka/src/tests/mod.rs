@@ -4,6 +4,7 @@ mod broker_errors;
 mod java_client;
 mod mock;
 mod network;
+mod quotas;
 mod security;
 
 use std::{

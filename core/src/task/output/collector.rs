@@ -121,22 +121,38 @@ impl TaskCollector {
         self.output.send(&target.name, &record)
     }
 
-    /// Writes a record to an internal topic. `partition` gets its partition count.
-    pub(crate) fn send_to(
+    /// Returns an internal topic for copies of the records of other topics, or of `original` alone.
+    pub(crate) fn copy_target(&self, name: String, original: Option<&str>) -> TargetTopic {
+        let target = TargetTopic::new(name.into(), 0);
+        self.output.add_copies(target.name.clone(), original.map(Arc::from));
+        target
+    }
+
+    /// Returns a record for a [`copy_target`](Self::copy_target). `partition` gets its partition count.
+    #[inline]
+    pub(crate) fn copy_for<'a>(
         &self,
         target: &TargetTopic,
         partition: impl FnOnce(i32) -> i32,
-        (key, value): (Option<&[u8]>, Option<&[u8]>),
+        (key, value): (Option<&'a [u8]>, Option<&'a [u8]>),
         timestamp: i64,
-        headers: &Headers,
-    ) -> Result<(), ClusterError> {
+        headers: &'a Headers,
+    ) -> Result<ProducerRecord<'a>, ClusterError> {
         let topic = self.output.resolve(&target.resolved, &target.name)?;
-        let record = ProducerRecord {
+        Ok(ProducerRecord {
             timestamp: Some(timestamp),
             headers: Some(headers).filter(|headers| !headers.is_empty()),
             ..ProducerRecord::new(topic.handle, partition(topic.partitions), key, value)
-        };
-        self.output.send(&target.name, &record)
+        })
+    }
+
+    /// Fails with `Refused` if a record is known to be too large for its topic.
+    pub(crate) fn check_size(&self, target: &TargetTopic, record: &ProducerRecord<'_>) -> Result<(), ClusterError> {
+        self.output.check_size(&target.name, record)
+    }
+
+    pub(crate) fn send_to(&self, target: &TargetTopic, record: &ProducerRecord<'_>) -> Result<(), ClusterError> {
+        self.output.send_to_sink(&target.name, record)
     }
 
     pub(crate) fn stamper(&self) -> &Stamper {
@@ -205,12 +221,6 @@ impl Collector for TaskCollector {
                 self.output.await_commit()?;
             }
             let stamped = self.stamper.stamp(record.topic, record.value);
-            // In a follower, which is ordered, only the records of repartition topics have a stamp.
-            if stamped.is_none()
-                && let Some(withholding) = &mut *self.withholding.borrow_mut()
-            {
-                return withholding.send(self, self.task.partition, (&target.name, partition), &record);
-            }
             let outgoing = ProducerRecord {
                 topic: topic.handle,
                 partition,
@@ -219,6 +229,14 @@ impl Collector for TaskCollector {
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
+            // In a follower, which is ordered, only the records of repartition topics have a stamp.
+            if stamped.is_none()
+                && let Some(withholding) = &mut *self.withholding.borrow_mut()
+            {
+                // Its own topics take larger records than the output, where a promotion may have to write this one.
+                self.check_size(target, &outgoing)?;
+                return withholding.send(self, self.task.partition, (&target.name, partition), &record);
+            }
             self.output.send_to_sink(&target.name, &outgoing)?;
             if let SinkTopic::Dynamic(name) = record.topic {
                 self.output.count_if_dead_letter(name);

@@ -46,15 +46,29 @@ struct TopicLimit {
     /// The largest sizes of accepted probes. `None` until a broker has rejected a record.
     accepted: Option<Size>,
     rejected: Vec<Size>,
+    copies: Option<Copies>,
+}
+
+/// Marks a topic whose records are copies of those in other topics. See [`Producer::accept_copies`].
+struct Copies {
+    /// Its limit is at least that of this topic, which the application may be able to read instead.
+    original: Option<Arc<str>>,
+    compress_above: usize,
 }
 
 impl TopicLimit {
-    fn read_limit(&mut self, name: &str, lookup: &mut LimitLookup) {
+    fn read_limit(&mut self, name: &str, lookup: &mut LimitLookup, producer: &mut dyn Producer) {
         self.age = LimitAge::Current;
         let limit = lookup(name).or(self.limit);
         if limit != self.limit {
             self.limit = limit;
             self.rejected.clear();
+        }
+        if let Some(copies) = &mut self.copies
+            && let Some(bytes) = limit.or_else(|| lookup(copies.original.as_deref()?))
+        {
+            copies.compress_above = bytes;
+            producer.accept_copies(name, bytes);
         }
     }
 
@@ -114,7 +128,22 @@ impl SizeLimits {
         self.topics.entry(topic).or_default();
     }
 
-    /// Returns whether a large sink record needs a check. Records for a dead-letter topic are always checked. Records
+    /// Declares a topic of copies, before it is first resolved.
+    pub(super) fn add_copies(&mut self, topic: Arc<str>, original: Option<Arc<str>>) {
+        self.topics.entry(topic).or_default().copies.get_or_insert(Copies {
+            original,
+            compress_above: usize::MAX,
+        });
+    }
+
+    /// Tells a producer what it must know before it resolves a topic.
+    pub(super) fn prepare(&self, topic: &str, producer: &mut dyn Producer) {
+        if let Some(copies) = self.topics.get(topic).and_then(|topic| topic.copies.as_ref()) {
+            producer.accept_copies(topic, copies.compress_above);
+        }
+    }
+
+    /// Returns whether a large sink record needs a check. Dead letters and copies are always checked. Records
     /// for any other topic are checked only after a broker has rejected a record of that topic as too large.
     pub(super) fn applies_to_sink(&mut self, topic: &str) -> bool {
         self.has_large_records = true;
@@ -136,7 +165,7 @@ impl SizeLimits {
                 return checked;
             }
         }
-        topic.read_limit(name, &mut self.lookup);
+        topic.read_limit(name, &mut self.lookup, producer);
         topic.check(name, record, producer)
     }
 

@@ -14,13 +14,13 @@ pub(crate) struct Withholding {
 }
 
 impl Withholding {
-    pub(crate) fn new(application_id: &str, tables: &[String]) -> Self {
-        let target = |name: String| TargetTopic::new(name.into(), 0);
+    pub(crate) fn new(collector: &TaskCollector, application_id: &str, tables: &[String]) -> Self {
+        let rows = |topic| collector.copy_target(rows_topic(application_id, topic), Some(topic));
         Self {
-            results: target(results_topic(application_id)),
+            results: collector.copy_target(results_topic(application_id), None),
             tables: tables
                 .iter()
-                .map(|topic| (topic.clone(), target(rows_topic(application_id, topic))))
+                .map(|topic| (topic.clone(), rows(topic.as_str())))
                 .collect(),
             value: Vec::new(),
         }
@@ -40,9 +40,6 @@ impl Withholding {
             headers,
             ..
         } = *record;
-        if let Some((_, rows)) = self.tables.iter().find(|(name, _)| name == topic && key.is_some()) {
-            collector.send_to(rows, |_| partition, (key, value), timestamp, headers)?;
-        }
         let clock = collector.stamper().current().time();
         Withheld {
             topic,
@@ -52,12 +49,16 @@ impl Withholding {
             value,
         }
         .write(&mut self.value);
-        collector.send_to(
-            &self.results,
-            |count| task_partition % count,
-            (key, Some(&self.value)),
-            collector.wall_ms(),
-            headers,
-        )
+        let (spread, pair) = (|count| task_partition % count, (key, Some(&*self.value)));
+        let result = collector.copy_for(&self.results, spread, pair, collector.wall_ms(), headers)?;
+        if let Some((_, rows)) = self.tables.iter().find(|(name, _)| name == topic && key.is_some()) {
+            // A handler may skip the record, which must then be in neither topic.
+            collector.check_size(&self.results, &result)?;
+            collector.send_to(
+                rows,
+                &collector.copy_for(rows, |_| partition, (key, value), timestamp, headers)?,
+            )?;
+        }
+        collector.send_to(&self.results, &result)
     }
 }

@@ -1,14 +1,11 @@
 //! Checks that commits succeed despite the broker's size limit for an offset commit, and despite a producer quota.
 
-use std::{
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use millstream::prelude::*;
-use millstream_integration_tests::kafka::{KafkaServer, NewRecord, kafka_libs};
+use millstream_integration_tests::kafka::{KafkaServer, NewRecord};
 
-use crate::support::exactly_once;
+use crate::support::{exactly_once, kafka_tool};
 
 const LIMIT: Duration = Duration::from_secs(400);
 
@@ -75,24 +72,14 @@ fn few_transactions_abort_under_a_tight_producer_quota() {
         .map(|n| NewRecord::new(n.to_string(), "v".repeat(1000)))
         .collect();
     observer.produce("in", &records).unwrap();
-    let quota = Command::new("java")
-        .args(["-XX:TieredStopAtLevel=1", "-cp"])
-        .arg(kafka_libs().unwrap().join("*"))
-        .args([
-            "org.apache.kafka.tools.ConfigCommand",
-            "--bootstrap-server",
-            server.bootstrap(),
-            "--alter",
-        ])
-        .args([
-            "--entity-type",
-            "clients",
-            "--entity-name",
-            "limits-StreamThread-1-producer",
-        ])
-        .args(["--add-config", "producer_byte_rate=200000"])
-        .status();
-    assert!(quota.unwrap().success());
+    let client = [
+        "--entity-type",
+        "clients",
+        "--entity-name",
+        "limits-StreamThread-1-producer",
+    ];
+    let quota = ["--alter", "--add-config", "producer_byte_rate=200000"];
+    kafka_tool(&server, "ConfigCommand", &[&client[..], &quota].concat());
     let builder = StreamsBuilder::new();
     // At a millisecond per record, the output is 1 MB per second.
     let work = |_: &String, _: &String| std::thread::sleep(Duration::from_millis(1));

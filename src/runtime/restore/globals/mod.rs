@@ -24,7 +24,7 @@ use loader::GlobalStoreLoader;
 
 use crate::{
     clock::Now,
-    cluster::{Admin, Consumer, ConsumerConfig, Waker},
+    cluster::{Admin, Consumer, ConsumerConfig, Stopwatch, Waker},
     dsl::engine::CompleteUntil,
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
@@ -115,11 +115,13 @@ enum Stage {
 pub(crate) struct GlobalRunner {
     factory: GlobalThreadFactory,
     stage: Stage,
+    stopwatch: Stopwatch,
 }
 
 impl GlobalRunner {
     pub(crate) fn new(factory: GlobalThreadFactory) -> Self {
         Self {
+            stopwatch: factory.blueprint.cluster.throttling().stopwatch(),
             factory,
             stage: Stage::Starting,
         }
@@ -141,6 +143,8 @@ impl GlobalRunner {
     fn try_step(&mut self, now: Now) -> Result<Next> {
         let b = &self.factory.blueprint;
         let later = Next::WaitUntil(now.elapsed + b.config.poll_interval);
+        // The time for timeouts.
+        let unthrottled = now.elapsed.saturating_sub(self.stopwatch.throttled());
         match &mut self.stage {
             Stage::Starting => {
                 let config = ConsumerConfig::new(format!("{}-consumer", self.factory.client_id), b.config.isolation());
@@ -148,7 +152,7 @@ impl GlobalRunner {
                     consumer: b.consumer(&config, self.factory.waker.clone())?,
                     admin: b.cluster.admin(&format!("{}-admin", self.factory.client_id))?,
                 };
-                self.stage = Stage::Opening(clients, now.elapsed);
+                self.stage = Stage::Opening(clients, unthrottled);
                 Ok(Next::Again)
             }
             Stage::Opening(clients, since) => match GlobalStoreLoader::open(&self.factory, clients, now) {
@@ -156,10 +160,10 @@ impl GlobalRunner {
                     let Stage::Opening(clients, _) = std::mem::replace(&mut self.stage, Stage::Finished) else {
                         return Ok(Next::Again);
                     };
-                    self.stage = Stage::Loading(Box::new(loader), clients, now.elapsed);
+                    self.stage = Stage::Loading(Box::new(loader), clients, unthrottled);
                     Ok(Next::Again)
                 }
-                Err(e) if e.kind() == ErrorKind::Retry && now.elapsed < *since + b.config.startup_timeout => {
+                Err(e) if e.kind() == ErrorKind::Retry && unthrottled < *since + b.config.startup_timeout => {
                     tracing::debug!(error = %e, "could not open the global stores; retrying");
                     Ok(Next::WaitUntil(now.elapsed + BACKOFF))
                 }
@@ -173,10 +177,10 @@ impl GlobalRunner {
                     return self.finish_loading(now);
                 }
                 if made_progress {
-                    *since = now.elapsed;
+                    *since = unthrottled;
                     return Ok(Next::Again);
                 }
-                if now.elapsed >= *since + b.config.startup_timeout {
+                if unthrottled >= *since + b.config.startup_timeout {
                     return Err(loader.stall_error(b.config.startup_timeout));
                 }
                 Ok(later)

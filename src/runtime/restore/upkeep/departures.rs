@@ -57,6 +57,14 @@ impl Departures {
         if epoch.is_some() && epoch != self.epoch && self.retry_at <= now {
             match self.fence_departed(now) {
                 Ok(()) => self.epoch = epoch,
+                Err(error) if error.code == cluster::codes::UNSUPPORTED_VERSION => {
+                    tracing::warn!(
+                        %error,
+                        "the cluster does not describe its groups, so the open transaction of an instance that dies \
+                         delays the others until its transaction_timeout"
+                    );
+                    self.retry_at = Duration::MAX;
+                }
                 Err(error) => {
                     tracing::debug!(%error, "could not look for members that have left the group; retrying");
                     self.retry_at = now + REQUEST_TIMEOUT * 2;

@@ -11,9 +11,16 @@ use std::{
 
 use super::{PeriodicTimer, REQUEST_TIMEOUT};
 use crate::{
-    cluster::{Admin, ClusterError, TopicPartition, codes::OFFSET_OUT_OF_RANGE},
+    cluster::{
+        Admin, ClusterError, TopicPartition,
+        codes::{OFFSET_OUT_OF_RANGE, UNSUPPORTED_VERSION},
+    },
     dsl::engine::Topology,
-    runtime::{Next, io::retry::is_transient, shared::topology::repartition_topics},
+    runtime::{
+        Next,
+        io::retry::{AUTHORIZATION_ERRORS, is_transient},
+        shared::topology::repartition_topics,
+    },
 };
 
 type Offsets = BTreeMap<TopicPartition, i64>;
@@ -65,6 +72,8 @@ pub(super) struct Purge {
     timer: PeriodicTimer,
     /// Whether a permanent failure has been logged.
     has_warned: bool,
+    /// Whether the cluster lacks DeleteRecords.
+    is_unsupported: bool,
 }
 
 impl Purge {
@@ -73,6 +82,7 @@ impl Purge {
             processed,
             timer: PeriodicTimer::new(interval),
             has_warned: false,
+            is_unsupported: false,
         }
     }
 
@@ -94,12 +104,23 @@ impl Purge {
     }
 
     fn purge(&mut self, topic: &str, offsets: Offsets, admin: &mut dyn Admin) {
+        if self.is_unsupported {
+            return;
+        }
         let below: Vec<(TopicPartition, i64)> = offsets.iter().map(|(p, o)| (p.clone(), *o)).collect();
         match admin.delete_records(&below, REQUEST_TIMEOUT) {
             Ok(()) => tracing::debug!(topic, "processed records were deleted"),
             // The topic was recreated. The next commit reports an offset of the new topic.
             Err(e) if e.code == OFFSET_OUT_OF_RANGE || e.is_unknown_topic() => {
                 tracing::debug!(topic, error = %e, "nothing to delete");
+            }
+            Err(error) if error.code == UNSUPPORTED_VERSION => {
+                self.is_unsupported = true;
+                tracing::warn!(
+                    %error,
+                    "the cluster does not offer DeleteRecords, so processed records stay in repartition and history \
+                     topics; limit their size with a retention.ms that no backlog reaches"
+                );
             }
             Err(e) => {
                 self.processed.put_back(offsets);
@@ -115,10 +136,13 @@ impl Purge {
             tracing::debug!(topic, %error, "processed records could not be deleted; retrying later");
             return;
         }
+        let advice = match AUTHORIZATION_ERRORS.contains(&error.code) {
+            true => ": the application needs the DELETE ACL on these topics",
+            false => "",
+        };
         tracing::warn!(
             topic, %error,
-            "processed records of repartition topics cannot be deleted and stay on the brokers: the application needs \
-             the DELETE ACL on these topics"
+            "processed records of repartition topics cannot be deleted and stay on the brokers{advice}"
         );
     }
 }
@@ -126,9 +150,45 @@ impl Purge {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::{ErrorClass, Isolation, Result, TopicInfo};
 
     fn at(topic: &str) -> TopicPartition {
         TopicPartition::new(topic, 0)
+    }
+
+    /// Counts the attempts to delete records, which fail with this code.
+    struct Failing(i32, u32);
+
+    impl Admin for Failing {
+        fn delete_records(&mut self, _: &[(TopicPartition, i64)], _: Duration) -> Result<()> {
+            self.1 += 1;
+            Err(ClusterError::new(ErrorClass::Fatal, self.0, "deleting records"))
+        }
+        fn partition_counts(&mut self, _: &[String], _: Duration) -> Result<Vec<(String, i32)>> {
+            unreachable!()
+        }
+        fn create_topics(&mut self, _: &[TopicInfo], _: Duration) -> Result<()> {
+            unreachable!()
+        }
+        fn delete_topics(&mut self, _: &[String], _: Duration) -> Result<()> {
+            unreachable!()
+        }
+        fn offsets(&mut self, _: &[TopicPartition], _: Isolation, _: Duration) -> Result<Vec<(i64, i64)>> {
+            unreachable!()
+        }
+        fn offsets_since(&mut self, _: &[TopicPartition], _: i64, _: Duration) -> Result<Vec<Option<i64>>> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_missing_acl_is_retried_but_a_missing_request_is_not() {
+        let attempts = [AUTHORIZATION_ERRORS[0], UNSUPPORTED_VERSION].map(|code| {
+            let (mut purge, mut admin) = (Purge::new(Arc::default(), Duration::ZERO), Failing(code, 0));
+            (0..3).for_each(|offset| purge.purge("t", Offsets::from([(at("t"), offset)]), &mut admin));
+            admin.1
+        });
+        assert_eq!(attempts, [3, 1]);
     }
 
     #[test]

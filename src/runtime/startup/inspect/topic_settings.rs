@@ -124,7 +124,10 @@ fn without_arrival_times(admin: &mut dyn Admin, topology: &Topology) -> cluster:
         .zip(types)
         .filter(|(_, kind)| kind.as_deref() != Some("LogAppendTime"));
     let describe = |(topic, kind): (&String, Option<String>)| {
-        let acl = kind.map_or(", and grant DESCRIBE_CONFIGS on it", |_| "");
+        let acl = kind.map_or(
+            ", and grant DESCRIBE_CONFIGS on it, unless the cluster lacks that request",
+            |_| "",
+        );
         format!(
             "{topic}: a topic of requests needs the broker's timestamps, or one caller's clock affects the others; create it \
              with `create_request_topics`, or run `kafka-configs.sh --bootstrap-server HOST:PORT --alter --topic {topic} \

@@ -117,6 +117,12 @@ pub(super) struct RecordAccumulator {
     identity: Option<ProducerIdentity>,
     /// Nothing is sent before this time. The module `first_send_delay` explains why a transaction starts with a delay.
     held_until: Option<Instant>,
+    /// The delivery timeout is measured from this time at the earliest.
+    timeouts_from: Instant,
+    /// For each topic of copies, the size above which a record is compressed on its own.
+    copy_limits: Vec<Option<usize>>,
+    /// The uncompressed size of the largest such record.
+    largest_copy: usize,
     /// Batches that were opened by this time do not linger.
     flushed_at: Option<Instant>,
     /// Whether a Produce response was lost. It is cleared when all records are acknowledged or the identity changes.
@@ -146,6 +152,9 @@ impl RecordAccumulator {
             closed_bytes: 0,
             identity: None,
             held_until: None,
+            timeouts_from: now,
+            copy_limits: Vec::new(),
+            largest_copy: 0,
             flushed_at: None,
             has_lost_response: false,
             has_acknowledged: false,
@@ -157,7 +166,39 @@ impl RecordAccumulator {
 
     pub(super) fn add_topic(&mut self) -> u32 {
         self.topics.push(Vec::new());
+        self.copy_limits.push(None);
         self.topics.len() as u32 - 1
+    }
+
+    /// See [`Producer::accept_copies`](millstream_cluster::Producer::accept_copies).
+    pub(super) fn accept_copies(&mut self, topic: u32, max_bytes: usize) {
+        if let Some(limit) = self.copy_limits.get_mut(topic as usize) {
+            *limit = Some(max_bytes.min(self.limits.request_bytes));
+        }
+        self.limit_batches_of_copies(topic);
+    }
+
+    pub(super) fn copy_limit(&self, topic: u32) -> Option<usize> {
+        *self.copy_limits.get(topic as usize)?
+    }
+
+    /// Keeps a record that must be compressed out of the open batch.
+    fn limit_batches_of_copies(&mut self, topic: u32) {
+        let Some(limit) = self.copy_limit(topic) else { return };
+        for queue in self.topics.get_mut(topic as usize).into_iter().flatten() {
+            queue.size_limit = queue.size_limit.min(limit);
+        }
+    }
+
+    /// Keeps a quota's delay out of the delivery timeout. That of a transaction stays, because its coordinator aborts it.
+    pub(super) fn await_quota(&mut self, until: Instant) {
+        if !self.transactional {
+            self.timeouts_from = self.timeouts_from.max(until);
+        }
+    }
+
+    fn delivery_deadline(&self, queue: &PartitionQueue) -> Option<Instant> {
+        Some(queue.oldest_at()?.max(self.timeouts_from) + self.limits.delivery_timeout)
     }
 
     fn queue(&self, topic: u32, partition: i32) -> Option<&PartitionQueue> {
@@ -179,6 +220,7 @@ impl RecordAccumulator {
                 None => queues.push(PartitionQueue::new(leader)),
             }
         }
+        self.limit_batches_of_copies(topic);
     }
 
     /// Sets the producer ID and epoch for later batches. A different identity restarts the sequence numbers.
@@ -220,7 +262,8 @@ impl RecordAccumulator {
 
     #[inline(never)]
     fn push_into_new(&mut self, record: &ProducerRecord<'_>, timestamp: i64, size: usize) -> PushResult {
-        if size > self.limits.request_bytes {
+        let copy_limit = self.copy_limit(record.topic.0);
+        if size > self.limits.request_bytes && copy_limit.is_none() {
             return PushResult::TooLarge(size);
         }
         let used_bytes = self.open_bytes + self.closed_bytes;
@@ -234,15 +277,22 @@ impl RecordAccumulator {
         let closed_batch = self.close(record.topic.0, record.partition);
         let mut builder = Builder::new(self.free_buffers.pop().unwrap_or_default());
         builder.push(timestamp, record.key, record.value, record.headers);
-        self.open_bytes += builder.len();
-        let now = self.now;
+        let (now, exceeded) = (self.now, copy_limit.filter(|limit| builder.len() > *limit));
         if let Some(queue) = queue_mut(&mut self.topics, record.topic.0, record.partition) {
-            queue.open = Some((builder, now));
+            if let Some(limit) = exceeded {
+                let sealed = builder.seal_within(limit);
+                self.largest_copy = self.largest_copy.max(size);
+                self.closed_bytes += sealed.bytes.len();
+                queue.enqueue(Batch::new(sealed, now));
+            } else {
+                self.open_bytes += builder.len();
+                queue.open = Some((builder, now));
+            }
             if !std::mem::replace(&mut queue.is_listed_non_empty, true) {
                 self.non_empty.push((record.topic.0, record.partition));
             }
         }
-        if closed_batch {
+        if closed_batch || exceeded.is_some() {
             PushResult::BatchReady
         } else {
             PushResult::Appended
@@ -546,7 +596,11 @@ impl RecordAccumulator {
 
     /// Returns an upper bound on the uncompressed size of a batch.
     pub(super) fn largest_batch(&self) -> usize {
-        self.limits.batch_bytes.max(self.limits.request_bytes) * 2
+        self.limits
+            .batch_bytes
+            .max(self.limits.request_bytes)
+            .max(self.largest_copy)
+            * 2
     }
 
     fn recycle(&mut self, batch: Batch) {
@@ -563,8 +617,10 @@ impl RecordAccumulator {
     /// Fails a partition whose oldest record has exceeded the delivery timeout.
     pub(super) fn expire(&mut self, now: Instant) {
         let expired_partition = self.non_empty.iter().copied().find(|&(topic, partition)| {
-            let oldest = self.queue(topic, partition).and_then(PartitionQueue::oldest_at);
-            oldest.is_some_and(|since| now >= since + self.limits.delivery_timeout)
+            let deadline = self
+                .queue(topic, partition)
+                .and_then(|queue| self.delivery_deadline(queue));
+            deadline.is_some_and(|deadline| now >= deadline)
         });
         if let Some((topic, partition)) = expired_partition {
             self.fail(topic, partition, DELIVERY_TIMED_OUT, None);
@@ -577,8 +633,7 @@ impl RecordAccumulator {
         let times = self.non_empty.iter().flat_map(|&(topic, partition)| {
             self.queue(topic, partition).map_or([None; 3], |queue| {
                 let linger_end = queue.open.as_ref().map(|(_, since)| *since + self.limits.linger);
-                let delivery_deadline = queue.oldest_at().map(|since| since + self.limits.delivery_timeout);
-                [linger_end, delivery_deadline, queue.resumes_at()]
+                [linger_end, self.delivery_deadline(queue), queue.resumes_at()]
             })
         });
         let hold_end = self.held_until.filter(|_| !self.is_empty());

@@ -163,6 +163,7 @@ impl Output {
             return Ok(self.refresh_partition_count(cache, name, resolved));
         }
         let lookup_result = self.with_producer(|p| {
+            self.limits.borrow().prepare(name, p);
             let handle = p.topic(name)?;
             Ok(ResolvedTopic {
                 producer_generation,
@@ -214,6 +215,19 @@ impl Output {
             return Ok(());
         }
         self.send(topic, record)
+    }
+
+    /// See [`SizeLimits::add_copies`].
+    pub(super) fn add_copies(&self, topic: Arc<str>, original: Option<Arc<str>>) {
+        self.limits.borrow_mut().add_copies(topic, original);
+    }
+
+    /// Fails with `Refused` if the record is known to be too large. Sends nothing.
+    pub(super) fn check_size(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        if record.payload_bytes() > Admission::UNCHECKED_BYTES {
+            self.with_producer(|p| self.limits.borrow_mut().check(topic, record, p))?;
+        }
+        Ok(())
     }
 
     /// Fails with `Refused` if the record is too large. Returns true if the record was sent as a *probe*: alone, to

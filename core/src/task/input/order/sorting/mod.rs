@@ -232,7 +232,7 @@ impl Input {
             if let Some(source) = self.sorted_source() {
                 source.observe_held(sorter.newest_ms);
             }
-            if time.is_none_or(|time| (time, offset) > sorter.last_released) {
+            if time.is_none_or(|time| (time, offset) > sorter.last_released) && !self.lacks_room(timestamp) {
                 let time = time.unwrap_or(sorter.newest_ms.max(sorter.last_released.0));
                 self.hold_head(sorter, time, timestamp, task)?;
             }
@@ -279,6 +279,11 @@ impl Input {
                 true => self.head_times(sorter, graph, task)?,
                 false => None,
             };
+            // If it were held, a commit would pass it. Once the limit is raised, it would be processed, but not journaled.
+            if times.is_some_and(|(timestamp, _)| self.lacks_room(timestamp)) {
+                self.refuse_head(graph, task)?;
+                continue;
+            }
             let is_history = self.has_history_head();
             let Some(source) = self.sorted_source() else { break };
             let Some((timestamp, time)) = times else {

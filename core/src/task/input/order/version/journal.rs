@@ -3,7 +3,7 @@ use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
 
 use super::{Entry, EntryKind, VersionMarks, following::Buffered};
 use crate::{
-    cluster::{ErrorClass, TopicPartition},
+    cluster::{self, ErrorClass, ProducerRecord, TopicPartition},
     dsl::engine::{
         RawHeaders, RawRecord, TaskGraph,
         following::{Admission, RawCorrector},
@@ -21,6 +21,10 @@ use crate::{
 
 /// An idle partition gets a marker this often, so that its first entry tells how much retention has deleted.
 const MARKER_INTERVAL_MS: i64 = 3_600_000;
+/// Replaces the timestamp of a record for which the journal has no room. It is negative, so it advances no clock.
+const NO_ROOM: i64 = -2;
+/// Stands for the largest trailer when an entry is measured: it has a clock, which does not compress.
+const INCOMPRESSIBLE_CLOCK: i64 = 0x5bd1_e995_27d4_eb2f;
 
 /// The state of a source partition in a version.
 pub(in crate::task::input) struct Journal {
@@ -57,20 +61,37 @@ struct Writer {
 }
 
 impl Writer {
-    fn append(&mut self, partition: i32, entry: &Entry<'_>, written_ms: i64) -> Result<()> {
+    /// Encodes an entry, and passes it to `f`.
+    #[inline]
+    fn with_record(
+        &mut self,
+        (partition, entry, written_ms): (i32, &Entry<'_>, i64),
+        f: impl FnOnce(&TaskCollector, &TargetTopic, &ProducerRecord<'_>) -> cluster::Result<()>,
+    ) -> cluster::Result<()> {
         let key = entry.write(&mut self.value);
         entry.record.headers.read_into(&self.headers);
-        let sent = self.collector.send_to(
-            &self.topic,
-            |_| partition,
-            (Some(key), Some(&self.value)),
-            written_ms,
-            &self.headers,
-        );
+        let (collector, pair) = (&self.collector, (Some(key), Some(&*self.value)));
+        let record = collector.copy_for(&self.topic, |_| partition, pair, written_ms, &self.headers)?;
+        f(collector, &self.topic, &record)
+    }
+
+    fn has_room(&mut self, partition: i32, record: RawRecord<'_>) -> Result<bool> {
+        let (kind, clock) = (EntryKind::Record, Some(INCOMPRESSIBLE_CLOCK));
+        match self.with_record(
+            (partition, &Entry { kind, clock, record }, 0),
+            TaskCollector::check_size,
+        ) {
+            Err(error) if error.class == ErrorClass::Refused => Ok(false),
+            checked => Ok(checked.map(|()| true)?),
+        }
+    }
+
+    fn append(&mut self, partition: i32, entry: &Entry<'_>, written_ms: i64) -> Result<()> {
+        let sent = self.with_record((partition, entry, written_ms), TaskCollector::send_to);
         sent.map_err(|error| match error.class {
             ErrorClass::Refused => Error::new(ErrorKind::Production, format!("the journal cannot be written: {error}"))
                 .at(self.topic.name().clone(), partition)
-                .advised("give the journal as many partitions as its source, and let it and the producer accept the largest source record"),
+                .advised("give the journal as many partitions as its source, and a max.message.bytes that is 1,024 above that of its source"),
             _ => error.into(),
         })
     }
@@ -82,8 +103,8 @@ impl Journal {
         let has_processed = input.feed != Feed::History && input.partition_time >= input.feed.cut_over().unwrap_or(0);
         Self {
             writer: Writer {
+                topic: collector.copy_target(topic, Some(&input.partition.topic)),
                 collector,
-                topic: TargetTopic::new(topic.into(), 0),
                 value: Vec::new(),
                 headers: Headers::new(),
             },
@@ -187,6 +208,40 @@ impl Input {
         head.is_some_and(|(kind, _)| kind == EntryKind::History)
     }
 
+    /// Returns the timestamp of the head record, or else `NO_ROOM`. A record that a follower could not read must not be
+    /// processed. One from a journal has been, so failing to copy it stops the task instead.
+    #[inline(never)]
+    pub(in crate::task::input) fn check_room(&mut self, timestamp: i64) -> Result<i64> {
+        let is_journaled = timestamp >= self.feed.cut_over().unwrap_or(0);
+        let Some(mut journal) = self.journal.take_if(|journal| is_journaled && journal.tapped.is_none()) else {
+            return Ok(timestamp);
+        };
+        let has_room = (self.head()).map_or(Ok(true), |head| journal.writer.has_room(self.partition.partition, head));
+        self.journal = Some(journal);
+        Ok(if has_room? { timestamp } else { NO_ROOM })
+    }
+
+    /// Returns whether a timestamp is that of a record for which the journal has no room.
+    pub(in crate::task::input::order) fn lacks_room(&self, timestamp: i64) -> bool {
+        timestamp == NO_ROOM && self.journal.is_some()
+    }
+
+    /// Passes the head record, for which the journal has no room, to the source's handler, and advances past it.
+    #[cold]
+    pub(in crate::task::input::order) fn refuse_head(&mut self, graph: &TaskGraph, task: &Arc<str>) -> Result<()> {
+        if let Some((record, journal)) = self.head().zip(self.journal.as_ref()) {
+            let reason = format!(
+                "the record does not fit into the journal {}, even compressed, so followers would miss it; raise \
+                 max.message.bytes of that topic",
+                journal.writer.topic.name()
+            );
+            let refused = graph.refuse(self.source, record, reason);
+            refused.map_err(|e| at_record(*e, &self.partition, record.offset, task))?;
+        }
+        self.recommit = true;
+        self.pass_head(Admission::Rejected, -1)
+    }
+
     /// Advances past the head record without processing it, and journals it unless it is rejected.
     #[inline]
     pub(in crate::task::input::order) fn pass_head(&mut self, admission: Admission, timestamp: i64) -> Result<()> {
@@ -225,6 +280,9 @@ impl Input {
 /// Processes the head record of an input, and appends it to the journal. Returns false if it has to wait.
 #[inline(never)]
 pub(in crate::task::input::order) fn process(input: &mut Input, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
+    if input.head_timestamp == Some(NO_ROOM) {
+        return input.refuse_head(graph, task).map(|()| true);
+    }
     let Some(mut journal) = input.journal.take() else {
         return Ok(false);
     };

@@ -95,7 +95,7 @@ impl TaskOrder {
         version.instruction = instruction.clone();
         let is_follower = instruction.follows.is_some();
         ops.graph.skip_side_effects(is_follower);
-        let withholding = || Withholding::new(&instruction.application_id, &instruction.tables);
+        let withholding = || Withholding::new(&self.collector, &instruction.application_id, &instruction.tables);
         self.collector.withhold(is_follower.then(withholding));
         for input in &mut *inputs {
             let InputOrder::Source(source) = &mut input.order else {
