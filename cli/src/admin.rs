@@ -2,16 +2,19 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use millstream::cluster::{
-    Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, TopicPartition,
+    Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, Throttling, TopicPartition,
     TopologyDescription, codes::UNSUPPORTED_VERSION,
 };
 use millstream::versions::internal::VersionMarks;
 
-use crate::failure::{Exit, Failure, Result};
+use crate::{
+    failure::{Exit, Failure, Result},
+    visibility::topics_of_assignment,
+};
 
 pub(crate) const CLIENT_ID: &str = "millstream-cli";
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,6 +24,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) struct ClusterAdmin {
     pub(crate) topics: Box<dyn Admin>,
     pub(crate) groups: Box<dyn GroupAdmin>,
+    pub(crate) throttling: Throttling,
 }
 
 /// What the cluster stores about an application's group. All fields are empty if the group does not exist.
@@ -46,7 +50,11 @@ impl ClusterAdmin {
         let groups =
             groups.ok_or_else(|| Failure::new(Exit::Failed, "this cluster does not support group administration"))?;
         let topics = cluster.admin(CLIENT_ID)?;
-        Ok(Self { topics, groups })
+        Ok(Self {
+            topics,
+            groups,
+            throttling: cluster.throttling(),
+        })
     }
 
     /// Returns the partition counts of those topics that exist.
@@ -65,7 +73,7 @@ impl ClusterAdmin {
 
     /// Returns every committed offset of a group.
     pub(crate) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
-        let start = Instant::now();
+        let start = self.throttling.stopwatch();
         loop {
             match self.groups.committed(group, REQUEST_TIMEOUT) {
                 // An open transaction has a pending offset. A running application commits it within milliseconds.
@@ -106,6 +114,11 @@ impl ClusterAdmin {
 
     pub(crate) fn partition_lags(&mut self, application: &Application) -> Result<Vec<PartitionLag>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
+        if topics.is_empty() {
+            let message = "the lag is unknown, because the group shows no input topic: have DESCRIBE on these topics \
+                           granted to this principal, or wait until the group has committed offsets";
+            return Err(Failure::new(Exit::Forbidden, message));
+        }
         let partitions = self.topics.partitions(&topics, REQUEST_TIMEOUT)?;
         let bounds = self.offset_bounds(&partitions)?;
         let position = |(partition, (first, end)): (TopicPartition, (i64, i64))| {
@@ -138,6 +151,13 @@ impl Application {
             let repartition = s.repartition_source_topics.iter().map(|topic| topic.name.clone());
             s.source_topics.iter().cloned().chain(repartition)
         });
-        committed.chain(described).collect()
+        committed.chain(described).chain(self.assigned_topics()).collect()
+    }
+
+    /// Returns the topics that the members of a classic group read. It is empty during a rebalance.
+    pub(crate) fn assigned_topics(&self) -> Vec<String> {
+        let members = self.members.iter().flat_map(|group| &group.members);
+        let assignments = members.filter_map(|member| topics_of_assignment(&member.assignment));
+        assignments.flatten().collect()
     }
 }

@@ -15,7 +15,7 @@ use millstream::{
 
 use crate::{
     admin::{Application, ClusterAdmin},
-    failure::{Exit, Failure, Result},
+    failure::{Failure, Result},
 };
 
 /// The content of the positions topic.
@@ -63,7 +63,7 @@ impl StoredPositions {
 }
 
 fn positions_topic_failure(error: millstream::Error) -> Failure {
-    Failure::new(Exit::Failed, error.to_string()).during("the positions topic")
+    Failure::of_client(&error).during("the positions topic")
 }
 
 pub(crate) struct SinkGroup {

@@ -11,6 +11,7 @@ use crate::{
     lag::{json_of_partitions, lag_by_topic},
     role::{Role, with_role},
     terminal::{Terminal, row, table},
+    visibility::require_inputs,
 };
 
 struct Description {
@@ -23,7 +24,7 @@ struct Description {
 
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Terminal<'_>) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
-    let description = fetch(&mut admin, application)?;
+    let description = fetch(cluster, &mut admin, application)?;
     let role = Role::read(cluster, application, &description.application)?;
     let heading = role.as_ref().map(Role::text).unwrap_or_default();
     terminal.print(
@@ -32,8 +33,9 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Termi
     )
 }
 
-fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
+fn fetch(cluster: &dyn Cluster, admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
     let application = admin.existing_application(name)?;
+    require_inputs(cluster, admin, name, &application)?;
     let mut roles: BTreeMap<String, &'static str> = BTreeMap::new();
     for topic in application.inputs() {
         let role = match is_internal(name, &topic) && !is_changelog(&topic) {
@@ -55,7 +57,11 @@ fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
     });
     Ok(Description {
         name: name.to_owned(),
-        lags: admin.partition_lags(&application)?,
+        // Members that wait for their input topics have none yet, and are still worth showing.
+        lags: match names.is_empty() && application.members.iter().any(|group| !group.members.is_empty()) {
+            true => Vec::new(),
+            false => admin.partition_lags(&application)?,
+        },
         topics: topics.collect(),
         application,
     })

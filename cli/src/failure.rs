@@ -1,7 +1,7 @@
 //! Error messages and exit codes.
 use std::{fmt, io};
 
-use millstream::cluster::{ClusterError, ErrorClass};
+use millstream::cluster::{ClusterError, ErrorClass, codes::UNSUPPORTED_VERSION};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Failure>;
 
@@ -42,6 +42,16 @@ impl Failure {
         Self { exit, message }
     }
 
+    /// Converts an error of the library's reader or writer.
+    pub(crate) fn of_client(error: &millstream::Error) -> Self {
+        let mut causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+        let cause = causes.find_map(|cause| cause.downcast_ref::<ClusterError>());
+        let forbidden = cause
+            .map(|cause| Self::from(cause.clone()))
+            .filter(|failure| failure.exit == Exit::Forbidden);
+        forbidden.unwrap_or_else(|| Self::new(Exit::Failed, error.to_string()))
+    }
+
     /// Prefixes the message with the operation that failed.
     pub(crate) fn during(mut self, what: &str) -> Self {
         self.message = format!("{what}: {}", self.message);
@@ -62,6 +72,10 @@ impl From<ClusterError> for Failure {
         let (exit, advice) = match error.code {
             // TOPIC_, GROUP_, CLUSTER_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED
             29 | 30 | 31 | 53 => (Exit::Forbidden, "have the missing ACL granted to this principal"),
+            UNSUPPORTED_VERSION => (
+                Exit::Failed,
+                "this command needs a request that the cluster does not offer",
+            ),
             // Authentication or TLS failed.
             -169 | -181 => (
                 Exit::Unreachable,

@@ -9,6 +9,7 @@ use crate::{
     failure::{Exit, Result},
     role::{Role, with_role},
     terminal::{Terminal, row, table},
+    visibility::require_inputs,
 };
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -39,6 +40,7 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
 
 fn fetch(cluster: &dyn Cluster, admin: &mut ClusterAdmin, id: &str) -> Result<(Option<Role>, Vec<PartitionLag>)> {
     let application = admin.existing_application(id)?;
+    require_inputs(cluster, admin, id, &application)?;
     Ok((
         Role::read(cluster, id, &application)?,
         admin.partition_lags(&application)?,

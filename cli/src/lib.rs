@@ -20,6 +20,7 @@ mod role;
 mod terminal;
 mod topology;
 mod versions;
+mod visibility;
 mod write;
 
 use millstream::cluster::Cluster;

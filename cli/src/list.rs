@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use millstream::{
-    cluster::{Cluster, GroupKind, OffsetToCommit, codes::UNSTABLE_OFFSET_COMMIT},
+    cluster::{Cluster, GroupKind, codes::UNSTABLE_OFFSET_COMMIT},
     dsl::topology::manifest,
     versions::internal::versions_topic,
 };
@@ -16,6 +16,7 @@ use crate::{
     moment::format_time,
     terminal::{Terminal, row, table},
     versions,
+    visibility::{has_stream_time, require_inputs},
 };
 
 #[derive(Args)]
@@ -46,7 +47,7 @@ impl List {
             let protocol = admin.groups.protocol(&name, REQUEST_TIMEOUT)?;
             let is_known = protocol == Some(GroupKind::Streams) || topics.contains(&manifest::topic(&name));
             if self.all || is_known || has_task_offsets(&mut admin, &name)? {
-                let mut entry = Entry::fetch(&mut admin, name, protocol)?;
+                let mut entry = Entry::fetch(cluster, &mut admin, name, protocol)?;
                 entry.add_connectors(cluster, &mut admin, &topics, &groups);
                 entries.push(entry);
             }
@@ -71,10 +72,8 @@ impl List {
     }
 }
 
-/// Returns whether a group's offset metadata contains a stream time. Both Millstream and Kafka Streams write one.
+/// Returns whether a group's offsets come from the tasks of a streams application.
 fn has_task_offsets(admin: &mut ClusterAdmin, group: &str) -> Result<bool> {
-    // The metadata starts with a small version byte and an eight-byte time. In Base64 that is `A` and 11 characters.
-    let has_stream_time = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
     match admin.groups.committed(group, REQUEST_TIMEOUT) {
         // The group commits its offsets in transactions, so assume that it is a streams application.
         Err(error) if error.code == UNSTABLE_OFFSET_COMMIT => Ok(true),
@@ -83,9 +82,17 @@ fn has_task_offsets(admin: &mut ClusterAdmin, group: &str) -> Result<bool> {
 }
 
 impl Entry {
-    fn fetch(admin: &mut ClusterAdmin, name: String, protocol: Option<GroupKind>) -> Result<Self> {
+    fn fetch(
+        cluster: &dyn Cluster,
+        admin: &mut ClusterAdmin,
+        name: String,
+        protocol: Option<GroupKind>,
+    ) -> Result<Self> {
         let members = admin.groups.members(&name, REQUEST_TIMEOUT)?;
-        let lags = admin.application(&name).and_then(|found| admin.partition_lags(&found));
+        let lags = admin.application(&name).and_then(|found| {
+            require_inputs(cluster, admin, &name, &found)?;
+            admin.partition_lags(&found)
+        });
         Ok(Self {
             protocol: protocol.map(|kind| {
                 if kind == GroupKind::Streams {

@@ -85,11 +85,9 @@ impl Write {
     }
 
     fn send(&self, cluster: &dyn Cluster, now: i64, terminal: &Terminal<'_>, rows: u64) -> Outcome {
-        let failed = |error: millstream::Error| {
-            Failure::new(Exit::Failed, error.to_string()).during("some records may have been written")
-        };
+        let failed = |error: millstream::Error| Failure::of_client(&error).during("some records may have been written");
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
-        let mut writer = writer.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        let mut writer = writer.map_err(|error| Failure::of_client(&error))?;
         let bar = terminal.progress("writing", rows);
         self.for_each_row(now, |key, value, time| {
             bar.inc(1);

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
     dead_letters::scan::OffsetRanges,
-    failure::Result,
+    failure::{Exit, Failure, Result},
     read::decode::Decoder,
     terminal::Terminal,
 };
@@ -101,6 +101,7 @@ impl<'a> Sides<'a> {
         let withheld_since = self.read_withheld(terminal, is_tail)?;
         for (topic, output) in &mut self.outputs {
             let (is_table, spool) = (output.is_table, &mut output.spool);
+            self.reader.require_settings(topic)?;
             let has_broker_time = self.reader.setting(topic, "message.timestamp.type")? == "LogAppendTime";
             let retained_since = self.reader.read(topic, terminal, &mut |record| {
                 let item = Item::new(record, LIVE, is_tail);
@@ -192,6 +193,20 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Fails if the settings of an output are hidden, because they decide which of its results can be compared.
+    fn require_settings(&mut self, topic: &str) -> Result {
+        let is_hidden = self.setting(topic, "cleanup.policy")?.is_empty()
+            && self.setting(topic, "compression.type")?.is_empty()
+            && !self.admin.partition_counts(&[topic.to_owned()])?.is_empty();
+        let message = format!(
+            "the settings of {topic} cannot be read: have DESCRIBE_CONFIGS on it granted, unless the cluster lacks that request"
+        );
+        match is_hidden {
+            true => Err(Failure::new(Exit::Forbidden, message)),
+            false => Ok(()),
+        }
+    }
+
     fn setting(&mut self, topic: &str, name: &str) -> Result<String> {
         match self
             .admin

@@ -4,7 +4,7 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use millstream::{
     BlockingScan,
-    cluster::{Cluster, Isolation, StartOffset, TopicPartition},
+    cluster::{Cluster, Isolation, TopicPartition},
     dsl::engine::RawRecord,
 };
 
@@ -58,8 +58,9 @@ impl OffsetRanges {
         let mut scan = BlockingScan::new(CLIENT_ID, Isolation::ReadCommitted, |config, waker| {
             cluster.consumer(config, waker)
         })?;
+        scan.throttling = cluster.throttling();
         for (partition, (first, end)) in self.0.iter().filter(|(_, (first, end))| first < end) {
-            scan.consumer.assign(partition, StartOffset::At(*first))?;
+            scan.consumer.assign_range(partition, *first..*end)?;
             let is_complete = scan.read(&mut [(partition.clone(), *first..*end)], READ_TIMEOUT, |_, batch| {
                 batch.records().try_for_each(|record| visit(partition, &record))?;
                 bar.inc(batch.offset_count);

@@ -4,7 +4,7 @@
 use std::{
     sync::Arc,
     thread::{self, Thread},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use millstream::{
@@ -76,7 +76,7 @@ impl<'a> Writer<'a> {
             timestamp: Some(letter.timestamp),
             headers: Some(&letter.headers).filter(|headers| !headers.is_empty()),
         };
-        let start = Instant::now();
+        let start = self.cluster.throttling().stopwatch();
         loop {
             match self.producer.send(&record) {
                 Ok(Sent::Queued) => return Ok(true),
@@ -98,7 +98,7 @@ impl<'a> Writer<'a> {
         }
         let group = GroupIdentity::non_member(self.id);
         let producer = &mut self.producer;
-        poll_until_ready(|| producer.poll_commit(progress, &group))?;
+        poll_until_ready(self.cluster, || producer.poll_commit(progress, &group))?;
         self.in_transaction = false;
         if !self.producer.is_settled() {
             self.replace_producer()?;
@@ -124,12 +124,12 @@ impl<'a> Writer<'a> {
 fn init_producer(cluster: &dyn Cluster, id: &str) -> Result<Box<dyn Producer>> {
     let config = ProducerConfig::new(CLIENT_ID, Some(id), Duration::from_secs(60));
     let mut producer = cluster.producer(&config, ThreadWaker::for_current_thread())?;
-    poll_until_ready(|| producer.poll_init_transactions())?;
+    poll_until_ready(cluster, || producer.poll_init_transactions())?;
     Ok(producer)
 }
 
-fn poll_until_ready(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Result {
-    let start = Instant::now();
+fn poll_until_ready(cluster: &dyn Cluster, mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Result {
+    let start = cluster.throttling().stopwatch();
     while let Step::Pending = step()? {
         if start.elapsed() > TIMEOUT {
             return Err(timed_out());

@@ -19,6 +19,7 @@ use crate::{
     internal_topics::{is_changelog, is_internal},
     invocation::ResetOptions,
     terminal::{row, table},
+    visibility::require_inputs,
 };
 
 /// The resources that a reset changes.
@@ -71,6 +72,7 @@ impl<'a> Plan<'a> {
         }
         let found = admin.application(name)?;
         require_no_members(name, &found)?;
+        require_inputs(cluster, admin, name, &found)?;
         let known = known_topics(admin, &found, reset_args, options)?;
         let existing = admin.topics.topics(REQUEST_TIMEOUT)?;
         let is_version = existing.contains(&millstream::versions::internal::versions_topic(name));

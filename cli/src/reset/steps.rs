@@ -7,13 +7,10 @@
 //! Between the deletion of the application's group and the deletion of the changelogs, the application fails to start,
 //! because state without committed offsets would count records twice. Finally, the new start offsets are committed and
 //! the progress group is deleted.
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
 use millstream::{
-    cluster::{ClusterError, ErrorClass, OffsetToCommit, TopicPartition},
+    cluster::{ClusterError, ErrorClass, OffsetToCommit, TopicPartition, codes::THROTTLING_QUOTA_EXCEEDED},
     state::{self, StateError},
 };
 
@@ -118,7 +115,7 @@ fn delete_topics(admin: &mut ClusterAdmin, topics: &[String]) -> Result {
     if topics.is_empty() {
         return Ok(());
     }
-    let start = Instant::now();
+    let start = admin.throttling.stopwatch();
     loop {
         let remaining = admin.topics.partition_counts(topics, REQUEST_TIMEOUT)?;
         // Delete only the requested topics, whatever the response contains.
@@ -140,6 +137,7 @@ fn delete_topics(admin: &mut ClusterAdmin, topics: &[String]) -> Result {
         match admin.topics.delete_topics(&remaining, DELETION_TIMEOUT) {
             // Already deleted, but not every broker has the new metadata.
             Err(error) if error.is_unknown_topic() => {}
+            Err(error) if error.code == THROTTLING_QUOTA_EXCEEDED => {}
             deleted => deleted?,
         }
         thread::sleep(RETRY_BACKOFF);

@@ -22,6 +22,7 @@ mod rules;
 mod schema_registry;
 mod service_upgrade;
 mod sqlite_windows;
+mod tool_acls;
 mod topic_policies;
 mod warm_start;
 mod web_ui;
