@@ -81,14 +81,7 @@ fn look_up(cluster: &dyn Cluster, config: &StreamsConfig) -> cluster::Result<Pro
     let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
         return Ok(UNKNOWN);
     };
-    let existing = groups.protocol(group, REQUEST_TIMEOUT);
-    let is_unsupported = |error: &cluster::ClusterError| error.code == UNSUPPORTED_VERSION;
-    // Without DescribeGroups, a cluster that has no streams groups can still have classic ones.
-    let is_classic_only = existing.as_ref().is_err_and(is_unsupported)
-        && groups
-            .describe(group, REQUEST_TIMEOUT)
-            .is_err_and(|error| is_unsupported(&error));
-    let (protocol, reason) = match if is_classic_only { None } else { existing? } {
+    let (protocol, reason) = match groups.protocol(group, REQUEST_TIMEOUT)? {
         Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
         Some(_) => (GroupProtocol::Classic, "the existing group uses it"),
         None if config.group.is_service => (GroupProtocol::Classic, "it allows a short session timeout"),
