@@ -13,7 +13,7 @@ pub enum Risk {
     Reordering,
     /// The topology reads a topic that it writes, and does not wait for those records. They can arrive after later input,
     /// after timers have fired, and after their windows have closed. In a cycle, all other records keep their order and
-    /// the clock.
+    /// the clock, but windows, joins and `suppress` beside the cycle stay behind by its [holds](super::EventTime#holds).
     ///
     /// It also covers a table whose updates return to it, or a store that is used before and after a repartition. The
     /// order in which their records meet is then undefined. In a topology that also reads its own output, that remains

@@ -2,7 +2,7 @@
 use millstream::prelude::*;
 
 use super::{
-    backlog::{Input, cluster, count, on_cluster, read, record, write},
+    backlog::{Input, cluster, count, on_cluster, on_driver, read, record, write},
     implied::exact,
     own_results::{decide, orders},
 };
@@ -110,4 +110,42 @@ async fn windows_after_a_further_topic_of_a_cycle_wait_for_its_records() {
     });
     let input = (0..200).map(|n| record("in", "case", "opened", n * MINUTE)).collect();
     assert_eq!(count(&on_cluster(&topology, &input, "in").await, "counted"), 199);
+}
+
+/// Writes `counted` to the input topic when a window of two hours closes.
+fn count_into_input(builder: &StreamsBuilder) -> KStream<String, String> {
+    builder.accept(Risk::Feedback);
+    let input = builder.stream::<String, String>("in");
+    let opened = input.filter(|_, event| event == "opened").group_by_key();
+    let windows = opened.windowed_by(TimeWindows::of(hours(2)).grace(seconds(0)));
+    let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
+    counts
+        .map(|window, _| (window.key.clone(), "counted".to_owned()))
+        .to("in");
+    input
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hold_of_a_cycle_does_not_delay_a_timer_beside_it() {
+    let topology = exact(|b| expired(&count_into_input(b)).to("out"));
+    let input = (0..5)
+        .map(|n| record("in", "case", "opened", n * 90 * MINUTE))
+        .collect();
+    assert_eq!(count(&on_driver(&topology, &input), "expired"), 4);
+    assert_eq!(count(&on_cluster(&topology, &input, "out").await, "expired"), 4);
+}
+
+#[test]
+fn a_window_beside_a_cycle_waits_for_its_held_records() {
+    let topology = exact(|b| {
+        let counted = count_into_input(b).filter(|_, event| event == "counted").group_by_key();
+        let windows = counted.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(0)));
+        let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
+        counts
+            .map(|window, _| (window.key.clone(), "seen".to_owned()))
+            .to("out");
+    });
+    let ticks = (1..400).map(|n| record("in", "case", "tick", n * MINUTE));
+    let input = [record("in", "case", "opened", 0)].into_iter().chain(ticks).collect();
+    assert_eq!(count(&on_driver(&topology, &input), "seen"), 1);
 }

@@ -37,6 +37,8 @@ pub(crate) struct Flow {
 #[derive(Clone, Default)]
 pub(crate) struct EventTimeFlow {
     pub(super) lag_ms: i64,
+    /// The lag of the records that have not returned through a cycle.
+    direct_lag_ms: i64,
     /// By how much more a timestamp can be behind, because an operator has dated a result back.
     pub(super) backdated_ms: i64,
     /// The number of topics between the application's input and the node.
@@ -75,6 +77,11 @@ pub(crate) fn derive(writer: &TopologyWriter) -> Vec<Flow> {
             has_history: node.source_topics().iter().any(|topic| writer.history.covers(topic)),
             ..Flow::default()
         };
+        // A clock lags so that the held results of a cycle are not late. A deadline has no such reason, and with a lag
+        // it would follow later input.
+        if writer.has_deadlines(node) && timing(node).is_none() {
+            flow.time.lag_ms = flow.time.direct_lag_ms;
+        }
         for parent in parents(nodes, index) {
             let (from, operator) = (&flows[parent], &nodes[parent].operator);
             flow.repartitions.extend(&from.repartitions);
@@ -156,6 +163,7 @@ impl Times<'_> {
         for from in upstream {
             let from = self.flow_out_of(from);
             flow.lag_ms = flow.lag_ms.max(from.lag_ms);
+            flow.direct_lag_ms = flow.direct_lag_ms.max(from.direct_lag_ms);
             flow.backdated_ms = flow.backdated_ms.max(from.backdated_ms);
             flow.span_ms = flow.span_ms.max(from.span_ms);
             flow.stage = flow.stage.max(from.stage + u32::from(is_source));
@@ -171,6 +179,7 @@ impl Times<'_> {
         }
         if flow.closes_cycle {
             flow.self_written_sources.clear();
+            flow.direct_lag_ms = 0;
         }
         flow.sources.extend(is_source.then_some(index));
         self.known[index] = Some(flow.clone());
@@ -181,6 +190,7 @@ impl Times<'_> {
         let mut flow = self.flow_into(index);
         if let Time::Hold(Some(hold_ms)) = self.nodes[index].operator.time {
             flow.lag_ms = flow.lag_ms.saturating_add(hold_ms);
+            flow.direct_lag_ms = flow.direct_lag_ms.saturating_add(hold_ms);
         }
         if let Some(timing) = timing(&self.nodes[index]) {
             let span_ms = timing.span.ms().unwrap_or(flow.span_ms);
@@ -190,6 +200,7 @@ impl Times<'_> {
             }
             if timing.holds {
                 flow.lag_ms = flow.lag_ms.saturating_add(span_ms);
+                flow.direct_lag_ms = flow.lag_ms;
                 flow.delaying_nodes.insert(index);
             } else if self.is_exact {
                 flow.backdated_ms = flow.backdated_ms.saturating_add(timing.backdates_ms);
