@@ -68,6 +68,8 @@ use std::time::Duration;
 /// - Stream-table join with a grace period: the grace period.
 /// - A processor with `Processing::hold(d)`: `d`.
 ///
+/// In an exact topology, the holds of a cycle do not delay the timers and TTLs that read the topic at which it returns.
+///
 /// A held result joins a table as it is at the release; the table side adds no hold. Unmatched records that are due
 /// together leave in the order of timestamp, side (right first) and key, and sessions in the order of start and key.
 ///
@@ -135,8 +137,8 @@ impl EventTime {
     /// - A stream thread keeps 16 MiB of held records in memory, plus 32 KiB for each writer of each partition. The
     ///   rest goes to a temporary file in `state_dir`. After a restart or an abort, held records are read from the
     ///   topic again.
-    /// - Tables forward every update, unless they go straight to a topic. A cache would let commits decide what
-    ///   operators see.
+    /// - Tables forward every update, unless they go straight to a topic that no other sink of the task may write. A
+    ///   cache would let commits decide what operators see.
     /// - While time advances, threads commit at least every 500 ms, whatever `commit_interval` is. `max_task_idle` does
     ///   not apply.
     /// - Each instance reads the group's offsets a few times a second.

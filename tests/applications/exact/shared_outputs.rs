@@ -90,3 +90,84 @@ fn records_do_not_overtake_those_of_another_sink_that_wait_for_a_call() {
         assert_eq!(topology.warnings(), [""; 0]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_does_not_overwrite_the_later_records_of_another_sink() {
+    for (is_dynamic, store) in [
+        (false, Materialized::named("last")),
+        (true, Materialized::named("last")),
+        (false, Materialized::named("last").caching(true)),
+    ] {
+        let topology = exact(|b| {
+            let input = b.stream::<String, String>("in");
+            input.to_table_with(store).to_stream().to("out");
+            let closed = input.filter(|_, event| event == "close");
+            let closed = closed.map_values(|_| "closed".to_owned());
+            match is_dynamic {
+                true => closed.to_dynamic(|_, _| "out".to_owned()),
+                false => closed.to("out"),
+            }
+        });
+        assert_eq!((internal_topics(&topology), topology.warnings()), (0, &[][..]));
+        let input = vec![record("in", "a", "open", 0), record("in", "a", "close", 1)];
+        let output = on_cluster(&topology, &input, "out").await;
+        assert_eq!(output["a"], ["open", "close", "closed"]);
+    }
+}
+
+#[test]
+fn a_table_keeps_its_cache_if_no_other_sink_can_write_its_topic() {
+    let topology = exact(|b| {
+        let input = b.stream::<String, String>("in");
+        input.to_table_with(Materialized::named("last")).to_stream().to("out");
+        input.to("copy");
+        b.stream::<String, String>("other").to_dynamic(|key, _| key.clone());
+    });
+    assert!(topology.subtopologies()[0].stores[0].spec.caching);
+}
+
+#[test]
+fn a_dynamic_sink_that_can_overtake_another_sink_is_a_warning() {
+    type Stream = KStream<String, i64>;
+    /// Writes `out`, and returns the stream of a second sink.
+    type Delay = fn(&StreamsBuilder, Stream) -> Stream;
+    let delays: [(&str, Delay); 3] = [
+        ("an async call", |_, input| {
+            let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
+            input.map_values_async(call, Async::named("call")).to("out");
+            input
+        }),
+        ("a topic that exact() adds", |_, input| {
+            input.deduplicate(|_, n| *n, hours(1)).to("out");
+            input
+        }),
+        ("a foreign-key join", |b, input| {
+            let rows = b.table::<String, i64>("other");
+            let table = input.to_table();
+            let join = || table.left_join_on(&rows, i64::to_string, |n, _| *n).to_stream();
+            join().to("out");
+            join().map_values(|n| n.unwrap_or(0))
+        }),
+    ];
+    for (cause, delay) in delays {
+        let [dynamic, advised] = [true, false].map(|is_dynamic| {
+            exact(|b| {
+                let input = delay(b, b.stream("in"));
+                match is_dynamic {
+                    true => input.to_dynamic(|_, _| "out".to_owned()),
+                    false => input.to("out"),
+                }
+            })
+        });
+        let warnings = dynamic.warnings().concat();
+        assert!(
+            warnings.contains("chooses the topic out") && warnings.contains(cause),
+            "{cause}: {warnings}"
+        );
+        assert_eq!(advised.warnings(), [""; 0], "{cause}");
+        // Released programs make this choice, so it must not be refused.
+        let driver = TopologyTestDriver::new(&dynamic).unwrap();
+        driver.pipe("in", "a".to_owned(), 1_i64).unwrap();
+        assert_eq!(driver.read::<String, i64>("out").unwrap().len(), 2, "{cause}");
+    }
+}

@@ -14,6 +14,7 @@ use super::time_flow::TimeFlow;
 use crate::topology::{
     Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter,
     derivation::senders,
+    group::groups,
     node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
     operator::{Output, Time, Values},
 };
@@ -148,12 +149,19 @@ pub(crate) fn prepare(writer: &mut TopologyWriter) {
 /// Disables a store's record cache if downstream operators depend on its individual updates. A cache forwards only the
 /// last update of a key at each commit, so the timing of commits would decide what those operators see.
 fn disable_caches(writer: &mut TopologyWriter) {
+    let overwriting = Vec::from_iter(
+        writer
+            .stores
+            .iter()
+            .map(|store| can_overwrite_later_records(writer, store)),
+    );
     let (nodes, history) = (&writer.nodes, &writer.history);
-    for store in &mut writer.stores {
+    for (store, can_overwrite) in writer.stores.iter_mut().zip(overwriting) {
         let Some(owner) = store_owner(nodes, &store.spec.name) else {
             continue;
         };
         let downstream = descendants(nodes, owner);
+        store.spec.caching &= !can_overwrite;
         store.spec.caching &= downstream.iter().map(|n| &nodes[*n]).all(|node| {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
@@ -163,13 +171,37 @@ fn disable_caches(writer: &mut TopologyWriter) {
     }
 }
 
+/// Returns the nodes that get the updates of a store only when its cache is flushed.
+fn after_cache(nodes: &Nodes, store: &StoreBuilder) -> BTreeSet<usize> {
+    let emits_updates = |owner: &usize| store.spec.caching && store.forwards_expiry && !nodes[*owner].holds_results();
+    let owner = store_owner(nodes, &store.spec.name).filter(emits_updates);
+    owner.map_or_else(BTreeSet::new, |owner| descendants(nodes, owner))
+}
+
+/// Whether another sink of the task may write a topic that a cache writes. The flush would put an update after that
+/// sink's later records, and so change the last value of a key.
+fn can_overwrite_later_records(writer: &TopologyWriter, store: &StoreBuilder) -> bool {
+    let (nodes, cached) = (&writer.nodes, after_cache(&writer.nodes, store));
+    let outputs = || (0..nodes.len()).filter(|n| writer.is_output(&nodes[*n]));
+    let may_share_topic = |a: usize, b: usize| match (nodes[a].sink_topic(), nodes[b].sink_topic()) {
+        (Some(a), Some(b)) => a == b,
+        _ => true,
+    };
+    let in_one_task = |a: usize, b: usize| {
+        groups(writer)
+            .iter()
+            .any(|group| group.contains(&a) && group.contains(&b))
+    };
+    outputs().filter(|n| cached.contains(n)).any(|own| {
+        outputs().any(|other| !cached.contains(&other) && may_share_topic(own, other) && in_one_task(own, other))
+    })
+}
+
 /// Returns a node that does more with the updates of a cached store than to write them to a topic.
 pub(crate) fn cache_observer<'a>(nodes: &'a Nodes, store: &StoreBuilder) -> Option<&'a Node> {
-    let owner = store_owner(nodes, &store.spec.name)?;
-    let emits_updates = store.forwards_expiry && !nodes[owner].holds_results();
     let only_writes = |node: &Node| node.sink_topic().is_some() || node.operator.output == Output::Stream;
-    let mut downstream = descendants(nodes, owner).into_iter().map(|n| &nodes[n]);
-    downstream.find(|node| store.spec.caching && emits_updates && !only_writes(node))
+    let mut downstream = after_cache(nodes, store).into_iter().map(|n| &nodes[n]);
+    downstream.find(|node| !only_writes(node))
 }
 
 /// Two sources whose records meet in a store, although one feeds the other and so cannot wait for it.

@@ -6,18 +6,56 @@ use crate::{
     engine::exact::RefusedTopic,
     topology::{
         Hazard, Risk, TopicKind, TopicRef,
-        node::{ancestors, async_settings, is_internal, same_topic},
+        node::{ancestors, async_settings, is_internal, parents, parents_in_task, same_topic},
     },
 };
 
+/// `merge` takes two streams of one type.
+const BEFORE_MERGE: &str = "if their key or value types differ, first map both to one type, such as `Vec<u8>`";
+
+type Inputs = BTreeSet<Result<usize, usize>>;
+
 /// Returns the lane of each input, or its node if it needs no lane. A foreign-key join defines only its final table.
-fn inputs(plan: &Plan<'_>, sink: usize) -> BTreeSet<Result<usize, usize>> {
-    let sources = plan.flows[sink].inputs.iter().copied();
-    let sources = sources.filter(|n| !plan.nodes[*n].topic_kind().is_some_and(TopicKind::is_round_trip));
+fn inputs(plan: &Plan<'_>, sink: usize) -> Inputs {
+    lanes_of(plan, plan.flows[sink].inputs.iter().copied())
+}
+
+fn lanes_of(plan: &Plan<'_>, sources: impl IntoIterator<Item = usize>) -> Inputs {
+    let sources = sources
+        .into_iter()
+        .filter(|n| !plan.nodes[*n].topic_kind().is_some_and(TopicKind::is_round_trip));
     sources
         .filter(|n| !plan.nodes[*n].source_topics().is_empty())
         .map(|n| plan.lanes[n].ok_or(n))
         .collect()
+}
+
+/// Returns the sources that a node would have without round trips and direct branches.
+fn declared_sources(plan: &Plan<'_>, index: usize) -> BTreeSet<usize> {
+    let declared = |source: &usize| {
+        let senders = match plan.nodes[*source].topic_kind() {
+            Some(TopicKind::Returns) => parents_in_task(plan.nodes, *source),
+            Some(TopicKind::DirectBranch) => parents(plan.nodes, *source),
+            _ => return vec![*source],
+        };
+        senders.into_iter().flat_map(|n| declared_sources(plan, n)).collect()
+    };
+    plan.flows[index].inputs.iter().flat_map(declared).collect()
+}
+
+/// Whether the program itself gives two sinks inputs that do not wait for each other.
+fn are_in_other_tasks(plan: &Plan<'_>, a: usize, b: usize) -> bool {
+    let declared = |sink: usize| lanes_of(plan, declared_sources(plan, sink));
+    inputs(plan, a) != inputs(plan, b) && declared(a) != declared(b)
+}
+
+fn calls(plan: &Plan<'_>, sink: usize) -> impl Iterator<Item = usize> {
+    (ancestors(plan.nodes, sink).into_iter()).filter(|n| async_settings(&plan.nodes[*n]).is_some())
+}
+
+/// Unlike [`inputs`], includes the responses of foreign-key joins.
+fn all_lanes(plan: &Plan<'_>, sink: usize) -> BTreeSet<Option<usize>> {
+    plan.flows[sink].inputs.iter().map(|n| plan.lanes[*n]).collect()
 }
 
 /// Checks whether records reach the topic of a sink from inputs that do not wait for each other.
@@ -39,26 +77,23 @@ pub(super) fn unordered(plan: &Plan<'_>, sink: usize) -> Option<Hazard> {
     };
     let name = topic.map_or_else(|| "that it chooses".into(), |topic| topic.name().clone());
     let text = format!("the records of a key can reach the topic {name} in any order, because {cause}");
-    let hazard = Hazard::if_exact(&nodes[sink].name, text);
     Some(if own.len() > 1 {
-        hazard.of_race()
+        Hazard::if_exact(&nodes[sink].name, text).of_race()
     } else {
-        hazard.unless_accepted(Risk::OutputOrder)
+        Hazard::if_exact(&nodes[sink].name, format!("{text}; {BEFORE_MERGE}")).unless_accepted(Risk::OutputOrder)
     })
 }
 
 /// Checks whether the records of two sinks of one topic wait for different async calls or foreign-key joins.
 fn overtaken(plan: &Plan<'_>, sink: usize, first: usize) -> Option<Hazard> {
-    let (nodes, name) = (plan.nodes, &plan.nodes[sink].name);
-    let calls = |sink: usize| (ancestors(nodes, sink).into_iter()).filter(|n| async_settings(&nodes[*n]).is_some());
-    let lanes = |sink: usize| BTreeSet::from_iter(plan.flows[sink].inputs.iter().map(|n| plan.lanes[*n]));
+    let name = &plan.nodes[sink].name;
     let (risk, cause) = match plan.writer.event_time.exact {
-        true if !calls(sink).eq(calls(first)) => (
+        true if !calls(plan, sink).eq(calls(plan, first)) => (
             Risk::Reordering,
             "only some wait for an async call; use CallOrder::Input and `to` with one key type, or merge first and call \
              afterwards",
         ),
-        true if lanes(sink) != lanes(first) => (
+        true if all_lanes(plan, sink) != all_lanes(plan, first) => (
             Risk::IntermediateResults,
             "they wait for different foreign-key joins; merge the streams first",
         ),
@@ -67,6 +102,39 @@ fn overtaken(plan: &Plan<'_>, sink: usize, first: usize) -> Option<Hazard> {
     let text =
         format!("the records of {name} and of an earlier sink can reach one topic in any order, because {cause}");
     Some(Hazard::tolerated(name, risk.offer(&text)).unless_accepted(risk))
+}
+
+/// Warns about the topics that a dynamic sink may choose, although its records and those of a `to` can overtake each other.
+///
+/// These hazards must not decide which topics are added, because the sink may never make that choice.
+pub(crate) fn overtaken_by_choice(plan: &Plan<'_>) -> Vec<Hazard> {
+    let (writer, nodes, mut found) = (plan.writer, plan.nodes, Vec::new());
+    let outputs = || (0..nodes.len()).filter(|n| writer.event_time.exact && writer.is_output(&nodes[*n]));
+    let is_unobserved = |source: &usize| !nodes[*source].topic_kind().is_some_and(TopicKind::is_observed);
+    let skips_updates = |sink: usize| plan.flows[sink].unsettled_records.iter().any(is_unobserved);
+    for sink in outputs().filter(|n| nodes[*n].is_dynamic_sink()) {
+        for (other, topic) in outputs().filter_map(|n| Some((n, nodes[n].sink_topic()?.name()))) {
+            let (risk, cause) = if are_in_other_tasks(plan, sink, other) {
+                continue;
+            } else if inputs(plan, sink) != inputs(plan, other) {
+                (Risk::OutputOrder, "a topic that exact() adds")
+            } else if !calls(plan, sink).eq(calls(plan, other)) {
+                (Risk::Reordering, "an async call")
+            } else if all_lanes(plan, sink) != all_lanes(plan, other) || skips_updates(other) {
+                (Risk::IntermediateResults, "a foreign-key join")
+            } else {
+                continue;
+            };
+            let name = &nodes[sink].name;
+            let text = format!(
+                "if {name} chooses the topic {topic}, its records and those of {} can arrive in any order, because of \
+                 {cause}; in that case, filter the records for {topic} and write them with `to`",
+                writer.name_with_location(other)
+            );
+            found.push(Hazard::tolerated(name, risk.offer(&text)).unless_accepted(risk));
+        }
+    }
+    found
 }
 
 /// Returns the topics that a dynamic sink must not choose, because `build()` would refuse them in `to`.
@@ -91,12 +159,14 @@ pub(crate) fn refused_topics(plan: &Plan<'_>) -> Vec<RefusedTopic> {
                 "the topology reads, but only repartition topics are ordered; use repartition() instead",
             );
         }
-        let races = |n: &usize| writer.is_output(&nodes[*n]) && inputs(plan, *n) != inputs(plan, sink);
+        let races = |n: &usize| writer.is_output(&nodes[*n]) && are_in_other_tasks(plan, *n, sink);
         for topic in (0..nodes.len()).filter(races).filter_map(|n| nodes[n].sink_topic()) {
             refuse(
                 topic,
                 Risk::OutputOrder,
-                "a `to` writes from other tasks, in any order; use `first.merge(&second).to_dynamic(..)`",
+                &format!(
+                    "a `to` writes from other tasks, in any order; use `first.merge(&second).to_dynamic(..)`; {BEFORE_MERGE}"
+                ),
             );
         }
     }

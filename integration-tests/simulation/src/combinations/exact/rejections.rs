@@ -22,8 +22,11 @@ pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
         Ok(topology) => topology,
         Err(error) => return Ok(error.violations.iter().map(ToString::to_string).collect()),
     };
-    if !topology.warnings().is_empty() {
-        return Ok(topology.warnings().to_vec());
+    // A dynamic sink of a plan chooses only topics of its own.
+    let mut warnings = topology.warnings().to_vec();
+    warnings.retain(|warning| !warning.contains("chooses the topic"));
+    if !warnings.is_empty() {
+        return Ok(warnings);
     }
     let sources = topology.source_topics();
     let added = sources
