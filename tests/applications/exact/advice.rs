@@ -258,6 +258,28 @@ fn the_sinks_of_two_inputs_are_merged() {
 }
 
 #[test]
+fn the_sinks_of_two_types_are_mapped_and_merged() {
+    check("first map both to one type", &[10, 1, 2, 3], |b, is_fixed| {
+        let rows = b.stream::<String, i64>("rows").map_values(i64::to_string);
+        if is_fixed {
+            return rows.map_values(|text| text.parse().unwrap()).merge(&input(b));
+        }
+        rows.to("out");
+        input(b)
+    });
+}
+
+#[test]
+fn async_results_are_repartitioned_before_a_foreign_key_join() {
+    check("add repartition() after the call", &[11, 12, 13], |b, is_fixed| {
+        let called = echo(&input(b), Async::named("echo"));
+        let table = if is_fixed { called.repartition() } else { called }.to_table();
+        let rows = b.table::<String, i64>("rows");
+        values(&table.join_on(&rows, |_| "a".to_owned(), |n, row| n + row))
+    });
+}
+
+#[test]
 fn async_results_keep_their_order() {
     check("use CallOrder::Input", &[1, 2, 3], |b, is_fixed| {
         let order = if is_fixed { CallOrder::Input } else { CallOrder::Key };

@@ -42,8 +42,9 @@ fn lateness(plan: &Plan<'_>, index: usize, settings: CallOrdering) -> Option<Str
         .find(|n| needs_order(plan, *n) && is_bypassed(nodes, index, *n))?;
     Some(format!(
         "its results can be late at {}, which also gets records that do not wait for the call; merge or join first and \
-         call afterwards, or repartition both branches with EventTime::ordered()",
-        nodes[target].name
+         call afterwards, or {}",
+        nodes[target].name,
+        repartition_advice(plan)
     ))
 }
 
@@ -63,15 +64,17 @@ fn race(plan: &Plan<'_>, index: usize) -> Option<String> {
     if let Some(store) = downstream_nodes.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
         return Some(format!(
             "the store {store} is used both by results of {name} and by records that do not wait for the call, so \
-             their order depends on its latency; repartition both branches with EventTime::ordered()"
+             their order depends on its latency; {}",
+            repartition_advice(plan)
         ));
     }
     let is_merged = |n: &&usize| is_ordered && nodes[**n].parents.len() > 1 && bypasses(n);
     if let Some(merge) = downstream_nodes.iter().find(is_merged) {
         return Some(format!(
             "{} gets both results of {name} and records that do not wait for the call, so their order depends on its \
-             latency; repartition both branches",
-            nodes[*merge].name
+             latency; {}",
+            nodes[*merge].name,
+            repartition_advice(plan)
         ));
     }
     let is_at_risk = |n: &usize| !is_ordered && !downstream_nodes.contains(n) && needs_order(plan, *n);
@@ -81,6 +84,16 @@ fn race(plan: &Plan<'_>, index: usize) -> Option<String> {
          EventTime::ordered()",
         nodes[target].name
     ))
+}
+
+fn repartition_advice(plan: &Plan<'_>) -> String {
+    let setting = match plan.writer.event_time.ordered {
+        true => "",
+        false => "use EventTime::ordered() and ",
+    };
+    format!(
+        "{setting}add repartition() after the call; if the stream splits before the call, repartition both branches"
+    )
 }
 
 /// Whether records reach `target`, or another part of the same join or cogroup, without passing through `async_node`.
