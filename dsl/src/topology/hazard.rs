@@ -3,7 +3,7 @@ use std::{any::type_name, sync::Arc};
 
 use super::{
     Builder, CallSite, Risk, TopologyWriter, Violation, ViolationKind,
-    node::{is_internal, store_owner, topics_read, with_upstream},
+    node::{is_internal, store_owner, timing, topics_read, with_upstream},
 };
 use crate::{serde::SharedSerde, window::JoinWindows};
 
@@ -153,12 +153,17 @@ impl TopologyWriter {
         self.hazards.iter().filter(is_open).filter(can_occur)
     }
 
-    /// Returns whether all sources upstream of a node or a store have `sort_within`.
+    /// Returns whether all sources upstream of a node or a store have `sort_within`, and no operator on the way emits
+    /// older timestamps, as the updates of sessions do.
     fn has_sorted_input(&self, name: &Arc<str>) -> bool {
         let node = self.by_name.get(name).copied().or(store_owner(&self.nodes, name));
         node.is_some_and(|node| {
-            let mut topics = topics_read(&self.nodes, with_upstream(&self.nodes, node)).into_iter();
-            topics.all(|topic| is_internal(&topic) || self.sort_bounds.contains_key(topic.name()))
+            let upstream = with_upstream(&self.nodes, node);
+            let backdates =
+                |n: &usize| timing(&self.nodes[*n]).is_some_and(|timing| timing.backdates_ms > 0 && !timing.holds);
+            let is_backdated = upstream.iter().filter(|n| **n != node).any(backdates);
+            let mut topics = topics_read(&self.nodes, upstream).into_iter();
+            !is_backdated && topics.all(|topic| is_internal(&topic) || self.sort_bounds.contains_key(topic.name()))
         })
     }
 

@@ -341,6 +341,30 @@ fn windows_need_no_grace_period_if_all_their_sources_are_sorted() {
 }
 
 #[test]
+fn windows_after_the_updates_of_sessions_need_a_grace_period_also_on_a_sorted_source() {
+    let count = |strategy| {
+        exact(|builder| {
+            let sessions = builder.stream(source(Some(1_000))).group_by_key();
+            let sessions = sessions
+                .windowed_by(SessionWindows::of(seconds(5)))
+                .emit(strategy)
+                .count();
+            let sizes = sessions
+                .to_stream()
+                .map(|session, size| (session.key.clone(), size.unwrap_or(0)));
+            _ = sizes.group_by_key().windowed_by(TimeWindows::of(seconds(10))).count();
+        })
+    };
+    assert!(
+        count(EmitStrategy::OnWindowUpdate)
+            .unwrap_err()
+            .to_string()
+            .contains(".grace(")
+    );
+    count(EmitStrategy::OnWindowClose).unwrap();
+}
+
+#[test]
 fn sources_that_cannot_be_sorted_are_rejected() {
     let unordered = StreamsBuilder::new();
     unordered.stream(source(Some(1))).to("out");
