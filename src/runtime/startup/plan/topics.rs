@@ -31,8 +31,8 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
     }
     if found.values().any(Option::is_none) {
         plan.warnings.push(format!(
-            "the settings of the internal topics cannot be read, so one that loses records would go unnoticed; grant \
-             DESCRIBE_CONFIGS on the topics with the prefix {}-",
+            "the settings of the internal topics cannot be read, so one that loses records would go unnoticed; that takes the \
+             request DescribeConfigs, and the ACL DESCRIBE_CONFIGS on the topics with the prefix {}-",
             cx.config.application_id
         ));
     }

@@ -7,7 +7,12 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use millstream::{cluster::TopicInfo, prelude::*, replay::MemoryInput, versions::Promotion};
+use millstream::{
+    cluster::{Cluster, TopicInfo},
+    prelude::*,
+    replay::MemoryInput,
+    versions::Promotion,
+};
 use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, kafka_libs};
 use serde_json::Value;
 use tempfile::TempDir;
