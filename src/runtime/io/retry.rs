@@ -8,7 +8,7 @@ use crate::{
         codes::{CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED},
     },
     error::{Error, ErrorKind},
-    runtime::topics::is_refusal,
+    runtime::topics::rejects_settings,
 };
 
 pub(in crate::runtime) const BACKOFF: Duration = Duration::from_millis(200);
@@ -45,10 +45,10 @@ impl Failure {
 impl From<ClusterError> for Failure {
     fn from(error: ClusterError) -> Self {
         match error.class {
-            ErrorClass::Fatal if is_refusal(&error) => {
-                let refusal = Error::new(ErrorKind::Configuration, &error.message).caused_by(error);
+            ErrorClass::Fatal if rejects_settings(&error) => {
+                let rejection = Error::new(ErrorKind::Configuration, &error.message).caused_by(error);
                 Self::Fatal(
-                    refusal.advised("see docs/internal-topics.md; a dry run lists all topics with their settings"),
+                    rejection.advised("see docs/internal-topics.md; a dry run lists all topics with their settings"),
                 )
             }
             ErrorClass::Fatal => Self::Fatal(error.into()),

@@ -25,7 +25,7 @@ use crate::{
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},
         },
         shared::topology::backup_group,
-        topics::{self, Topic, is_refusal},
+        topics::{self, Topic, rejects_settings},
     },
     task::MovePhase,
 };
@@ -115,7 +115,7 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
 /// The group tries again and reports most failures, but a broker that creates a topic makes no concession to a policy.
 fn create_topics(admin: &mut dyn Admin, topics: &[Topic]) -> AttemptResult<Vec<Exposure>> {
     match topics::create(admin, topics) {
-        Err(error) if !is_refusal(&error) && error.code != THROTTLING_QUOTA_EXCEEDED => {
+        Err(error) if !rejects_settings(&error) && error.code != THROTTLING_QUOTA_EXCEEDED => {
             tracing::debug!(%error, "could not create the internal topics before joining the group");
             Ok(Vec::new())
         }

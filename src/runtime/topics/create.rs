@@ -13,7 +13,7 @@ use crate::{
     runtime::REQUEST_TIMEOUT,
 };
 
-pub(in crate::runtime) fn is_refusal(error: &ClusterError) -> bool {
+pub(in crate::runtime) fn rejects_settings(error: &ClusterError) -> bool {
     [INVALID_CONFIG, POLICY_VIOLATION].contains(&error.code)
 }
 
@@ -27,7 +27,7 @@ pub(in crate::runtime) fn create(admin: &mut dyn Admin, topics: &[Topic]) -> Res
     let infos = Vec::from_iter(topics.iter().map(|topic| topic.info.clone()));
     match admin.create_topics(&infos, REQUEST_TIMEOUT) {
         // Each topic succeeds or fails by itself, and the error names only the first.
-        Err(error) if is_refusal(&error) || error.code == TOPIC_ALREADY_EXISTS => {
+        Err(error) if rejects_settings(&error) || error.code == TOPIC_ALREADY_EXISTS => {
             for topic in missing(admin, &topics)? {
                 create_with_concessions(admin, &topic)?;
             }
@@ -65,8 +65,8 @@ fn create_with_concessions(admin: &mut dyn Admin, topic: &Topic) -> Result<()> {
                 .extend(value.clone().map(|value| ((*name).to_owned(), value)));
         }
         match admin.create_topics(from_ref(&info), REQUEST_TIMEOUT) {
-            Err(error) if is_refusal(&error) && attempts.peek().is_some() => {}
-            Err(error) if is_refusal(&error) => return Err(refusal(topic, error)),
+            Err(error) if rejects_settings(&error) && attempts.peek().is_some() => {}
+            Err(error) if rejects_settings(&error) => return Err(rejection(topic, error)),
             Err(error) if error.code == TOPIC_ALREADY_EXISTS => break,
             created => return created.map(|()| report_omissions(topic, &info)),
         }
@@ -86,7 +86,7 @@ fn report_omissions(topic: &Topic, created: &TopicInfo) {
     }
 }
 
-fn refusal(topic: &Topic, error: ClusterError) -> ClusterError {
+fn rejection(topic: &Topic, error: ClusterError) -> ClusterError {
     let alternative = match topic.uncompacted_ms() > 0 && topic.has_policy("compact") {
         true => "; cleanup.policy=delete with retention.ms=-1 works too, but the topic then only grows",
         false => "",

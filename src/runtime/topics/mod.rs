@@ -12,7 +12,7 @@ mod kinds;
 mod settings;
 
 pub(crate) use completeness::Completeness;
-pub(in crate::runtime) use create::{create, is_refusal};
+pub(in crate::runtime) use create::{create, rejects_settings};
 pub(in crate::runtime) use kinds::{Kind, Topic};
 pub(in crate::runtime) use settings::{
     Settings, SettingsByTopic, effect, format_settings, read, repair, set_retention,

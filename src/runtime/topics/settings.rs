@@ -154,7 +154,7 @@ pub(in crate::runtime) fn repair(admin: &mut dyn Admin, topics: &[Topic]) -> Res
             .iter()
             .for_each(|warning| tracing::warn!("{warning}"));
         let before = settings.exposures(topic);
-        let refusal = change(admin, topic, &mut settings)?;
+        let rejection = change(admin, topic, &mut settings)?;
         let (after, advice) = (settings.exposures(topic), format_settings(&settings.repairs(topic)));
         for exposure in &before {
             let outcome = match after.contains(exposure) {
@@ -168,7 +168,7 @@ pub(in crate::runtime) fn repair(admin: &mut dyn Admin, topics: &[Topic]) -> Res
             }
             warnings.entry(sentence).or_default().push(topic.name());
         }
-        refusal
+        rejection
             .iter()
             .for_each(|error| tracing::info!(%error, "could not change the settings of an internal topic"));
         remaining.extend(after);
@@ -196,7 +196,7 @@ fn change(admin: &mut dyn Admin, topic: &Topic, settings: &mut Settings) -> Resu
     let mut attempts = vec![settings.repairs(topic)];
     attempts.extend(settings.exposures(topic).into_iter().filter_map(alone));
     attempts.dedup();
-    let mut refusal = None;
+    let mut rejection = None;
     for changes in attempts {
         if settings.exposures(topic).is_empty() {
             return Ok(None);
@@ -204,10 +204,10 @@ fn change(admin: &mut dyn Admin, topic: &Topic, settings: &mut Settings) -> Resu
         match admin.set_topic_configs(topic.name(), &changes, REQUEST_TIMEOUT) {
             Ok(()) => settings.0.extend(changes),
             Err(error) if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => return Err(error),
-            Err(error) => refusal = refusal.or(Some(error)),
+            Err(error) => rejection = rejection.or(Some(error)),
         }
     }
-    Ok(refusal)
+    Ok(rejection)
 }
 
 /// Gives a topic exactly its policy and its retention, also if that is shorter than the present one.

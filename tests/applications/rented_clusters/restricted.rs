@@ -127,7 +127,7 @@ impl Admin for RestrictedAdmin {
 }
 
 impl RestrictedAdmin {
-    /// The refusal of a policy does not name the setting.
+    /// The rejection of a policy does not name the setting.
     fn check(&self, has_acl: bool, topic: &str, configs: &[(String, String)]) -> cluster::Result<()> {
         let (code, name) = match configs.iter().all(|(name, value)| (self.1.allows)(name, value)) {
             _ if !has_acl => (29, "TOPIC_AUTHORIZATION_FAILED"),

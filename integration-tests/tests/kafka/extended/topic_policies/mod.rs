@@ -274,9 +274,9 @@ async fn msk_serverless() {
     service.run_all_programs().await;
 
     let copy = |builder: &StreamsBuilder| builder.table::<String, i64>("totals").to_stream().to("alerts");
-    let refusal = service.deploy(|app| app.journal(days(35)), ("table", copy)).await;
-    let refusal = refusal.map(drop).unwrap_err().to_string();
-    assert!(refusal.contains("min.compaction.lag.ms=3024000000"), "{refusal}");
+    let rejection = service.deploy(|app| app.journal(days(35)), ("table", copy)).await;
+    let rejection = rejection.map(drop).unwrap_err().to_string();
+    assert!(rejection.contains("min.compaction.lag.ms=3024000000"), "{rejection}");
     let topics = service.admin.admin("test").unwrap().topics(WAIT).unwrap();
     assert!(!topics.contains(&"table-millstream-manifest".to_owned()));
 }
