@@ -149,3 +149,33 @@ fn a_window_beside_a_cycle_waits_for_its_held_records() {
     let input = [record("in", "case", "opened", 0)].into_iter().chain(ticks).collect();
     assert_eq!(count(&on_driver(&topology, &input), "seen"), 1);
 }
+
+struct Forward;
+
+impl FixedKeyProcessor<String, String, String> for Forward {
+    fn process(
+        &mut self,
+        cx: &FixedKeyContext<'_, '_, String, String>,
+        record: FixedKeyRecord<'_, String, String>,
+    ) -> Result<(), BoxError> {
+        Ok(cx.forward(record)?)
+    }
+}
+
+#[test]
+fn a_processor_without_a_declared_hold_does_not_make_held_results_late() {
+    let topology = exact(|b| {
+        let count = |stream: KStream<String, String>, size, strategy| {
+            let windows = stream
+                .group_by_key()
+                .windowed_by(TimeWindows::of(size).grace(seconds(0)));
+            let counts = windows.emit(strategy).count().to_stream();
+            counts.map(|window, _| (window.key.clone(), "counted".to_owned()))
+        };
+        let held = count(b.stream("in"), seconds(10), EmitStrategy::OnWindowClose);
+        let direct = b.stream::<String, String>("other").process_values(|| Forward);
+        count(held.merge(&direct), seconds(1), EmitStrategy::OnWindowUpdate).to("out");
+    });
+    let input = [("in", 1_000), ("other", 9_000), ("in", 11_000)].map(|(topic, at)| record(topic, "k", "", at));
+    assert_eq!(count(&on_driver(&topology, &input.to_vec()), "counted"), 2);
+}

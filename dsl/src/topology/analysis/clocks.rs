@@ -84,9 +84,9 @@ pub(super) fn plan(
             lag_ms: lag_ms.saturating_add(inclusive_end),
             lane: lanes[index].first().copied().filter(|_| has_due_work),
         };
-        operator_parts(nodes, index)
-            .all(|part| !detached_from_clock.contains(&part))
-            .then_some((index, clock))
+        // Without due work, an operator needs no clock to stay behind the holds that are known.
+        let is_attached = operator_parts(nodes, index).all(|part| !detached_from_clock.contains(&part));
+        (is_attached || (writer.event_time.exact && !has_due_work && lag_ms > 0)).then_some((index, clock))
     };
     (0..nodes.len()).filter_map(clock).collect()
 }

@@ -67,7 +67,7 @@ impl Plan {
         self.exact.get_or_insert_default()
     }
 
-    fn accepts(&self, risk: Risk) -> bool {
+    pub(super) fn accepts(&self, risk: Risk) -> bool {
         self.exact.iter().any(|exact| exact.accepted.contains(&risk))
     }
 }

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use millstream::dsl::topology::Risk;
+
 use super::super::draw::{has_cycle_between, subtopologies};
-use super::super::plan::{Identity, Op, Plan, SHARED};
+use super::super::plan::{Identity, Op, Plan, SHARED, Tap};
 
 /// Returns the lane of each node. Lanes are numbered in the order of their first inputs.
 pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
@@ -66,6 +68,21 @@ pub(super) fn shared_topics(plan: &Plan) -> Vec<usize> {
         sharing.iter().for_each(|n| topics[*n] = topic);
     }
     topics
+}
+
+/// Whether a source reaches its sinks without a topic, a store or a second input, so that it does not move the clock. That
+/// takes `Risk::OutputOrder`, because `exact()` otherwise orders the sinks of a topic.
+pub(super) fn is_only_copied(plan: &Plan, source: usize) -> bool {
+    fn only_copies(plan: &Plan, n: usize) -> bool {
+        let mut children = (n..plan.nodes.len()).filter(|child| plan.nodes[*child].inputs.contains(&n));
+        children.all(|child| match plan.nodes[child].op {
+            Op::Tap(Tap::ForEachAsync) => false,
+            Op::Tap(_) | Op::Filter { .. } | Op::FlatMap => only_copies(plan, child),
+            _ => false,
+        })
+    }
+    let is_plain = matches!(plan.nodes[source].op, Op::Source { .. }) && !plan.producers(source).is_repartitioned;
+    is_plain && plan.accepts(Risk::OutputOrder) && plan.sorting.is_none() && only_copies(plan, source)
 }
 
 fn has_store(op: Op) -> bool {

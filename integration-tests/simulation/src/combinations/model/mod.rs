@@ -166,7 +166,9 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         }
     }
     for (time, partition, input) in stamped_input(plan) {
-        model.run_due_work(time);
+        if !lanes::is_only_copied(plan, input.source) {
+            model.run_due_work(time);
+        }
         (model.clock, model.cause, model.partition) = (time, None, partition);
         if plan.producers(input.source).is_repartitioned {
             model.partition = plan.internal_partition(input.key);
