@@ -332,10 +332,8 @@ impl GroupLeader {
 
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
     fn create_internal_topics(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
-        let mut wanted = Topic::of_topology(
-            &self.blueprint.description,
-            self.blueprint.topology.event_time().is_exact(),
-        );
+        let b = &self.blueprint;
+        let mut wanted = Topic::of_topology(&b.topology, &b.description, &b.config.application_id);
         wanted.retain_mut(|topic| {
             let found = missing.iter().find(|info| info.name == *topic.name());
             found.map(|info| topic.info.partitions = info.partitions).is_some()

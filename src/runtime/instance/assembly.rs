@@ -296,6 +296,7 @@ impl StreamThreadFactory {
             on_error: b.on_error.clone(),
             sources: b.sources.clone(),
             role: b.role.clone(),
+            completeness: b.completeness.clone(),
             key_routes: KeyRoutes::new(&b.topology, &b.config.application_id),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))

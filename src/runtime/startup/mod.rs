@@ -20,7 +20,7 @@ pub(crate) mod state_dir;
 mod tests;
 mod version;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use apply::Recorded;
 use facts::Known;
@@ -144,6 +144,7 @@ impl Startup {
     ) -> Completeness {
         let (clock, began, began_ms) = (self.clock.clone(), self.clock.now(), timer.now().wall_ms);
         let (mut topics, mut exposures) = (plan.topics.clone(), unrepaired);
+        topics.retain(|topic| !plan.reconfigured.contains(topic.name()));
         exposures.extend(plan.exposures.iter().map(|exposure| Exposure {
             ended_ms: exposure.ended_ms.or(Some(began_ms)),
             ..exposure.clone()
@@ -225,6 +226,7 @@ impl Startup {
                     config,
                     connectors,
                     version,
+                    unrepaired: &[],
                     facts,
                     is_dry_run: false,
                 })
@@ -258,9 +260,16 @@ impl Startup {
     /// Plans until a plan is rejected or completely applied.
     async fn deploy(&mut self, session: &mut Session<'_>, version: Option<&Registration>) -> Result<(Plan, Recorded)> {
         let (mut waits_since, mut fails_since, mut has_awaited_join, mut remover) = (None, None, false, None);
+        let (mut unrepaired, mut logged) = (Vec::new(), BTreeSet::new());
         loop {
+            let planner = |cx: Context<'_>| {
+                plan::plan(Context {
+                    unrepaired: &unrepaired,
+                    ..cx
+                })
+            };
             let mut plan = self
-                .plan(session, version, plan::plan, |plan| plan.rejections.is_empty())
+                .plan(session, version, planner, |plan| plan.rejections.is_empty())
                 .await?;
             plan.rejection().map_or(Ok(()), Err)?;
             if let Some((error, timeout)) = plan.wait.take() {
@@ -280,7 +289,8 @@ impl Startup {
                 continue;
             }
             plan.changes.iter().for_each(|change| tracing::info!("{change}"));
-            plan.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            let warnings = plan.warnings.iter().filter(|warning| logged.insert((*warning).clone()));
+            warnings.for_each(|warning| tracing::warn!("{warning}"));
             match apply::apply(
                 session,
                 &plan,
@@ -291,7 +301,16 @@ impl Startup {
             .await
             {
                 Ok(_) if plan.loads_features() => {}
-                Ok(recorded) => return Ok((plan, recorded)),
+                // Such a setting can remove records after this start, so a further plan records it.
+                Ok(recorded)
+                    if unrepaired.is_empty() && !recorded.unrepaired.iter().all(|e| plan.exposures.contains(e)) =>
+                {
+                    unrepaired = recorded.unrepaired;
+                }
+                Ok(mut recorded) => {
+                    recorded.unrepaired.append(&mut unrepaired);
+                    return Ok((plan, recorded));
+                }
                 Err(Failure::Fatal(error)) => return Err(error),
                 Err(failure) => {
                     session

@@ -25,8 +25,8 @@ use crate::{
 
 /// How long settings that have been read are used.
 const MAX_AGE_MS: i64 = 60_000;
-/// Kafka's default `max.message.bytes`.
-const RECORD_BYTES: i64 = 1 << 20;
+/// A generous average size of a record. A partition with fewer offsets than its size limit allows for was never full.
+const RECORD_BYTES: i64 = 64 << 10;
 const ADVICE: &str = "use an instance that still has the local state, or rebuild the state; see docs/internal-topics.md. \
     topology_changes(TopologyChanges::Always) accepts the loss for one deployment";
 
@@ -92,6 +92,26 @@ impl Completeness {
         }
     }
 
+    /// Checks a task that would skip to the log start offset. Without a harmful setting, only processed records are purged.
+    pub(in crate::runtime) fn check_skip(
+        &self,
+        partition: &TopicPartition,
+        first: impl FnOnce() -> Result<Option<i64>>,
+    ) -> Result<()> {
+        let topic = self
+            .topics
+            .get(&*partition.topic)
+            .filter(|topic| topic.kind == Kind::Repartition);
+        if let Some(topic) = topic
+            && let Some(exposure) = self.find(topic, None, Danger::Deletion).first()
+            && let Some(first) = first()?
+        {
+            let loss = format!("unprocessed records before offset {first} are gone");
+            return self.refuse(topic, partition, &loss, Some(effect(exposure)));
+        }
+        Ok(())
+    }
+
     /// Whether [`check_gap`](Self::check_gap) can fail.
     pub(super) fn minds_gaps(&self) -> bool {
         let is_versioned = |topic: &Topic| topic.kind == Kind::Changelog && topic.uncompacted_ms() > 0;
@@ -140,8 +160,7 @@ impl Completeness {
             None => {
                 Some("without DESCRIBE_CONFIGS, it is unknown whether its cleanup.policy has deleted them".to_owned())
             }
-            Some(settings) if settings.deletes() => Some("its cleanup.policy has deleted them".to_owned()),
-            // Some brokers advance the log start offset when they compact.
+            // The loss may have been accepted, and some brokers advance the log start offset when they compact.
             Some(_) => {
                 let message = "a compacted internal topic lacks its first offsets; if its cleanup.policy has ever \
                     included delete, the state is incomplete and must be rebuilt";
@@ -151,9 +170,9 @@ impl Completeness {
         })
     }
 
-    /// Whether the first record is no longer needed. A size limit has then deleted only records that have expired too.
+    /// Whether the first record is beyond the retention that the topic wants. A size limit has then deleted no more than that would.
     fn has_expired_record(&self, admin: &mut dyn Admin, topic: &Topic, partition: &TopicPartition) -> Result<bool> {
-        let since_ms = (self.wall_ms)().saturating_sub(topic.needed_ms(Danger::Deletion));
+        let since_ms = (self.wall_ms)().saturating_sub(topic.undeleted_ms());
         let mut first_since = |ms| admin.offsets_since(from_ref(partition), ms, REQUEST_TIMEOUT);
         Ok(first_since(0)? != first_since(since_ms)?)
     }

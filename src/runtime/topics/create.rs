@@ -3,13 +3,13 @@
 
 use std::slice::from_ref;
 
-use super::{Topic, format_settings, repair};
+use super::{Topic, format_settings, kinds::LAG, repair};
 use crate::{
     cluster::{
         Admin, ClusterError, ErrorClass, Result, TopicInfo,
         codes::{INVALID_CONFIG, POLICY_VIOLATION, TOPIC_ALREADY_EXISTS},
     },
-    dsl::topology::manifest::Exposure,
+    dsl::topology::manifest::{Danger, Exposure},
     runtime::REQUEST_TIMEOUT,
 };
 
@@ -24,19 +24,23 @@ pub(in crate::runtime) fn create(admin: &mut dyn Admin, topics: &[Topic]) -> Res
     if topics.is_empty() {
         return Ok(Vec::new());
     }
-    let infos = Vec::from_iter(topics.iter().map(|topic| topic.info.clone()));
+    let (mut conceded, infos) = (
+        Vec::new(),
+        Vec::from_iter(topics.iter().map(|topic| topic.info.clone())),
+    );
     match admin.create_topics(&infos, REQUEST_TIMEOUT) {
         // Each topic succeeds or fails by itself, and the error names only the first.
         Err(error) if rejects_settings(&error) || error.code == TOPIC_ALREADY_EXISTS => {
             for topic in missing(admin, &topics)? {
-                create_with_concessions(admin, &topic)?;
+                conceded.extend(create_with_concessions(admin, &topic)?);
             }
         }
         created => created?,
     }
     match repair(admin, &topics) {
         // The topics exist now. The next start reads their settings again, and so does a restore that misses records.
-        Err(error) if error.class != ErrorClass::Fatal => Ok(Vec::new()),
+        Err(error) if error.class != ErrorClass::Fatal => Ok(conceded),
+        Ok(remaining) if remaining.is_empty() => Ok(conceded),
         remaining => remaining,
     }
 }
@@ -49,7 +53,8 @@ fn missing(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Topic>> {
 }
 
 /// A policy need not say which setting it refuses. So this tries no concession, then each alone, then more and more.
-fn create_with_concessions(admin: &mut dyn Admin, topic: &Topic) -> Result<()> {
+/// Returns the exposure if it has given up the lag, which the principal may be unable to read back.
+fn create_with_concessions(admin: &mut dyn Admin, topic: &Topic) -> Result<Option<Exposure>> {
     let concessions = topic.concessions();
     let growing = (2..=concessions.len()).map(|count| &concessions[..count]);
     let mut attempts = [&[][..]]
@@ -71,10 +76,10 @@ fn create_with_concessions(admin: &mut dyn Admin, topic: &Topic) -> Result<()> {
             created => return created.map(|()| report_omissions(topic, &info)),
         }
     }
-    Ok(())
+    Ok(None)
 }
 
-fn report_omissions(topic: &Topic, created: &TopicInfo) {
+fn report_omissions(topic: &Topic, created: &TopicInfo) -> Option<Exposure> {
     let mut omitted = topic.info.configs.clone();
     omitted.retain(|setting| !created.configs.contains(setting));
     if !omitted.is_empty() {
@@ -84,6 +89,14 @@ fn report_omissions(topic: &Topic, created: &TopicInfo) {
             "the cluster rejected the settings of an internal topic; created it without the optional ones"
         );
     }
+    let lacks_lag = topic.uncompacted_ms() > 0 && omitted.iter().any(|(name, _)| name == LAG);
+    lacks_lag.then(|| Exposure {
+        topic: topic.name().clone(),
+        danger: Danger::Compaction,
+        setting: LAG.to_owned(),
+        value: "0".to_owned(),
+        ended_ms: None,
+    })
 }
 
 fn rejection(topic: &Topic, error: ClusterError) -> ClusterError {

@@ -1,15 +1,18 @@
 //! The table of internal topics: the settings of each kind, and which of them it requires.
 
+use std::collections::BTreeMap;
+
 use crate::{
     cluster::{TopicInfo, TopologyDescription},
     config::StreamsConfig,
     dsl::{
-        engine::InternalTopic,
+        engine::{InternalTopic, StoreDefinition, Topology},
         topology::{
             HistoryPlan,
             manifest::{self, Danger, Exposure},
         },
     },
+    state::StoreKind,
     task::order::version::{journal_topic, results_topic, rows_topic, versions_topic},
 };
 
@@ -45,8 +48,11 @@ pub(in crate::runtime) enum Kind {
 pub(in crate::runtime) struct Topic {
     pub(in crate::runtime) kind: Kind,
     pub(in crate::runtime) info: TopicInfo,
-    /// Whether results are wrong, and not merely dated later, if the brokers replace its timestamps.
+    /// Whether its topology is exact, and whether any result depends on event time. Both hold for the topics of no topology.
     pub(super) is_exact: bool,
+    pub(super) has_clocks: bool,
+    /// How long the store of a changelog needs a record, if not for ever.
+    store_ms: Option<i64>,
     /// The `max.message.bytes` of the topics whose records it copies.
     pub(super) copied_bytes: Option<i64>,
 }
@@ -57,12 +63,30 @@ impl Topic {
             kind,
             info: TopicInfo::new(name, 1, config.replication_factor.unwrap_or(-1), settings),
             is_exact: true,
+            has_clocks: true,
+            store_ms: None,
             copied_bytes: None,
         }
     }
 
     /// Returns the changelogs and repartition topics. Their settings are those of Kafka Streams and of the user.
-    pub(in crate::runtime) fn of_topology(description: &TopologyDescription, is_exact: bool) -> Vec<Self> {
+    pub(in crate::runtime) fn of_topology(
+        topology: &Topology,
+        description: &TopologyDescription,
+        id: &str,
+    ) -> Vec<Self> {
+        let store_ms = |store: &StoreDefinition| match store.spec.kind {
+            StoreKind::Window { retention_ms: ms, .. }
+            | StoreKind::Session { retention_ms: ms, .. }
+            | StoreKind::Versioned {
+                history_retention_ms: ms,
+                ..
+            } => Some((store.changelog.as_ref()?.full_name(id), ms)),
+            _ => None,
+        };
+        let store_ms = BTreeMap::from_iter(topology.all_stores().filter_map(store_ms));
+        let is_exact = topology.event_time().is_exact();
+        let has_clocks = is_exact || !store_ms.is_empty() || topology.has_deadlines();
         let mut topics = Vec::new();
         for part in &description.subtopologies {
             let changelogs = part.state_changelog_topics.iter().map(|info| (Kind::Changelog, info));
@@ -71,6 +95,8 @@ impl Topic {
                 kind,
                 info: info.clone(),
                 is_exact,
+                has_clocks,
+                store_ms: store_ms.get(&info.name).copied(),
                 copied_bytes: None,
             }));
         }
@@ -201,19 +227,18 @@ impl Topic {
         ) && self.setting(TIMESTAMPS) == Some("CreateTime")
     }
 
-    /// Whether state is rebuilt from all that it retains. The reader of any other topic knows its offset, and fails if
-    /// that has been deleted.
+    /// Whether state is rebuilt from all that it retains. The reader of any other topic knows its offset.
     pub(super) fn is_read_from_start(&self) -> bool {
         self.kind == Kind::Changelog || (self.has_policy("compact") && self.kind != Kind::Manifest)
     }
 
     /// Whether results would be wrong from the first record, or the topic would refuse the markers of an ordered topology.
     pub(super) fn cannot_run_with(&self, danger: Danger) -> bool {
-        let is_fatal = matches!(
-            (self.kind, danger),
-            (Kind::Repartition | Kind::History, Danger::Timestamps) | (Kind::Repartition, Danger::Compaction)
-        );
-        is_fatal && self.is_exact
+        match (self.kind, danger) {
+            (Kind::Repartition | Kind::History, Danger::Timestamps) => self.has_clocks,
+            (Kind::Repartition, Danger::Compaction) => self.is_exact,
+            _ => false,
+        }
     }
 
     fn requires(&self, name: &str) -> bool {
@@ -252,15 +277,25 @@ impl Topic {
         all
     }
 
-    /// Returns how long a reader needs a record. A changelog asks for a day more than that.
+    /// Returns how long a reader needs a record. The settings of a changelog ask for more.
     pub(super) fn needed_ms(&self, danger: Danger) -> i64 {
-        let wanted_ms = match danger {
-            Danger::Deletion if !self.is_read_from_start() => 0,
-            Danger::Deletion | Danger::Timestamps => self.undeleted_ms(),
-            Danger::Compaction => self.uncompacted_ms(),
+        let wanted_ms = match (danger, self.kind) {
+            // A task meets the loss of unprocessed records as soon as it runs.
+            (Danger::Deletion, Kind::Repartition) => return DAY_MS,
+            (Danger::Deletion, _) if !self.is_read_from_start() => return 0,
+            // The user has chosen to let the rows of this store expire.
+            (Danger::Deletion, Kind::Changelog) if self.has_policy("delete") && self.store_ms.is_none() => return 0,
+            (Danger::Deletion | Danger::Timestamps, _) => self.undeleted_ms(),
+            (Danger::Compaction, _) => self.uncompacted_ms(),
         };
-        let has_margin = self.kind == Kind::Changelog && (DAY_MS + 1..FOR_EVER).contains(&wanted_ms);
-        wanted_ms - i64::from(has_margin) * DAY_MS
+        // A versioned store keeps the last row of each key for ever.
+        let expires = danger == Danger::Compaction || self.has_policy("delete");
+        wanted_ms.min(self.store_ms.filter(|_| expires).unwrap_or(FOR_EVER))
+    }
+
+    /// Whether an earlier version of a store can have asked for a setting, which is always at least a day.
+    pub(in crate::runtime) fn may_have_wanted(exposure: &Exposure) -> bool {
+        [RETENTION, LAG].contains(&&*exposure.setting) && exposure.value.parse().is_ok_and(|ms: i64| ms >= DAY_MS)
     }
 
     /// Whether a setting that has been found can have removed records that a reader needs at `now_ms`.

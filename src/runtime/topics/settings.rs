@@ -61,7 +61,7 @@ impl Settings {
         self.get(name).parse().unwrap_or(-1)
     }
 
-    pub(super) fn deletes(&self) -> bool {
+    fn deletes(&self) -> bool {
         self.get(POLICY).contains("delete")
     }
 

@@ -75,6 +75,85 @@ async fn a_restore_from_an_expired_changelog_is_refused_also_after_its_repair() 
 }
 
 #[tokio::test]
+async fn a_restore_from_an_expired_changelog_is_refused_after_the_administrator_has_repaired_it() {
+    let site = with_expired_changelog(FIXED).await;
+    set_topic_config(&site.cluster, TOTALS, "cleanup.policy", "compact");
+    site.app("v1").clean_up().unwrap();
+    assert_refused(site.run(site.app("v1"), totals()).await, "cleanup.policy=delete");
+}
+
+const SUMS: &str = "v1-sums-changelog";
+
+fn hourly_sums(grace: Duration, retention: Option<&str>) -> Topology {
+    crate::support::site::topology(|builder| {
+        let store = retention.into_iter().fold(Materialized::named("sums"), |store, ms| {
+            store.topic_config("retention.ms", ms)
+        });
+        let windows = builder
+            .stream::<String, i64>("in")
+            .group_by_key()
+            .windowed_by(TimeWindows::of(hours(1)).grace(grace));
+        let sums = windows
+            .reduce_with(|sum, cents| sum + cents, store.caching(false))
+            .to_stream();
+        sums.map(|window, sum| (window.key.clone(), sum.unwrap_or(0))).to("out");
+    })
+}
+
+/// Sums 100 and 1 in one window. In between, retention runs with `retention_ms`, and `next` is deployed on a new disk.
+async fn sum_after_a_deployment(
+    rules: Rules,
+    retention_ms: Option<&str>,
+    next: Topology,
+) -> Result<Option<i64>, String> {
+    let (site, time) = (Site::new(rules, &["in", "out"]), ago(3 * HOUR));
+    let app = || site.app("v1").group_protocol(GroupProtocol::Classic);
+    site.write("in", &[("old", 1, ago(3 * DAY)), ("a", 100, time)]);
+    site.run(app(), hourly_sums(hours(6), None)).await.unwrap();
+    retention_ms
+        .iter()
+        .for_each(|ms| set_topic_config(&site.cluster, SUMS, "retention.ms", ms));
+    let first_record = (millstream::cluster::TopicPartition::new(SUMS, 0), 1);
+    crate::support::delete_records(&site.cluster, &[first_record]);
+    site.clean_logs().await;
+    app().clean_up().unwrap();
+    site.write("in", &[("a", 1, time)]);
+    site.run(app(), next).await.map(|()| site.values("out").pop())
+}
+
+#[tokio::test]
+async fn a_deployment_that_needs_a_longer_retention_restores_what_the_old_one_kept() {
+    let longer_grace = sum_after_a_deployment(FIXED, None, hourly_sums(hours(48), None));
+    let own_setting = sum_after_a_deployment(FREE, None, hourly_sums(hours(6), Some("2592000000")));
+    assert_eq!(
+        futures::join!(longer_grace, own_setting),
+        (Ok(Some(101)), Ok(Some(101)))
+    );
+}
+
+#[tokio::test]
+async fn a_deployment_does_not_hide_a_retention_that_was_too_short() {
+    let sum = sum_after_a_deployment(FREE, Some("3600000"), hourly_sums(hours(7), None));
+    assert_refused(sum.await, "retention.ms=3600000");
+}
+
+#[tokio::test]
+async fn a_task_does_not_skip_repartition_records_that_have_expired() {
+    let site = Site::new(FIXED, &["in", "out"]);
+    site.topic("v1-all-repartition", &[]);
+    site.write("v1-all-repartition", &[("a", 100, ago(8 * DAY))]);
+    site.clean_logs().await;
+    let topology = crate::support::site::topology(|builder| {
+        let all = builder
+            .stream::<String, i64>("in")
+            .repartition_with(Repartitioned::named("all"));
+        all.group_by_key().count().to_stream().to("out");
+    });
+    site.write("in", &[("a", 1, ago(0))]);
+    assert_refused(site.run(site.app("v1"), topology).await, "retention.ms=604800000");
+}
+
+#[tokio::test]
 async fn a_restore_from_an_expired_changelog_is_refused_without_the_acl_for_settings() {
     let site = with_expired_changelog(Rules {
         may_describe: false,

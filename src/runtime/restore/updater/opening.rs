@@ -101,6 +101,11 @@ impl StateUpdater {
         if !parts.topology.is_version() && committed.any(|(_, metadata)| VersionMarks::of_offset(metadata).step > 0) {
             require_no_role(parts.admin.as_mut(), &parts.application_id)?;
         }
+        for input in inputs.iter().filter(|input| input.committed.is_none()) {
+            let completeness = parts.completeness.clone();
+            let first = || Ok(Some(parts.bounds_of(&input.partition)?.0).filter(|first| *first > 0));
+            completeness.check_skip(&input.partition, first)?;
+        }
         let history = HistoryInputs::add(parts, request, &mut inputs, wall_ms)?;
         let tables = parts.source_tables(subtopology, task, &request.committed)?;
         let changelogs = parts.changelogs(subtopology, task, Some(&inputs), &tables, lookups)?;

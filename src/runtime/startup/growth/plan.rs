@@ -84,7 +84,7 @@ impl StateMove<'_> {
         self.check_completeness(&old, exposures)?;
         let (growths, mut resent) = (self.growths(&old)?, Resent::new());
         let (mut stores, mut offsets) = (Vec::new(), Vec::new());
-        let mut topics = Topic::of_topology(&description, topology.event_time().is_exact());
+        let mut topics = Topic::of_topology(topology, &description, &config.application_id);
         for (n, part) in topology.subtopologies().iter().enumerate() {
             let is_own = |name: &String| {
                 description.subtopologies[n]
@@ -119,7 +119,7 @@ impl StateMove<'_> {
     fn check_completeness(&mut self, old: &Inventory, exposures: BTreeSet<Exposure>) -> AttemptResult {
         let (mut config, now_ms) = (self.session.config.clone(), self.session.timer.now().wall_ms);
         self.from.clone_into(&mut config.application_id);
-        let topics = Topic::of_topology(&describe(self.topology, &config), self.topology.event_time().is_exact());
+        let topics = Topic::of_topology(self.topology, &describe(self.topology, &config), self.from);
         let changelogs = topics.into_iter().filter(|topic| topic.kind == Kind::Changelog);
         let completeness = Completeness::new(&config, changelogs, exposures, move || now_ms);
         let mut partitions = old.bounds.iter();

@@ -56,6 +56,8 @@ pub(super) struct Context<'a> {
     pub(super) config: &'a StreamsConfig,
     pub(super) connectors: &'a ConnectorSetup,
     pub(super) version: Option<&'a Registration>,
+    /// The harmful settings that this start has failed to repair.
+    pub(super) unrepaired: &'a [Exposure],
     pub(super) facts: &'a Facts,
     /// A dry run plans on where a start would wait, and foresees what a start leaves to the group and the tasks.
     pub(super) is_dry_run: bool,
@@ -81,6 +83,8 @@ pub(super) struct Plan {
     pub(super) whole_since: BTreeMap<String, i64>,
     /// All internal topics.
     pub(super) topics: Vec<Topic>,
+    /// The changelogs whose retention was enough until this deployment, so that they lack nothing yet.
+    pub(super) reconfigured: Vec<String>,
     /// See `Manifest::exposures`.
     pub(super) exposures: BTreeSet<Exposure>,
     /// The accepted changes.
@@ -103,6 +107,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         generation: 0,
         whole_since: BTreeMap::new(),
         topics: Vec::new(),
+        reconfigured: Vec::new(),
         exposures: BTreeSet::new(),
         changes: Vec::new(),
         warnings: Vec::new(),

@@ -5,7 +5,7 @@ use crate::{
     cluster::layout::MISSING_INTERNAL_TOPICS,
     dsl::topology::{
         HistoryPlan,
-        manifest::{Danger, Exposure},
+        manifest::{self, Danger, Exposure},
     },
     runtime::{
         io::manifests::StoredManifest,
@@ -44,7 +44,11 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
         let exposures = settings.exposures(topic);
         if exposures.is_empty() {
             plan.warnings.extend(settings.lack_of_room(topic));
-        } else if !review.is_some_and(|review| is_reconfigured(review, topic, &exposures)) {
+        } else if review.is_some_and(|review| is_reconfigured(review, topic, &exposures)) {
+            plan.reconfigured.push(topic.name().clone());
+        } else if exposures.iter().all(|exposure| cx.unrepaired.contains(exposure)) {
+            current.extend(exposures);
+        } else {
             let (repairs, effects) = (settings.repairs(topic), Vec::from_iter(exposures.iter().map(effect)));
             changes.push(format!(
                 "{} for {}, because {}",
@@ -56,11 +60,12 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
             current.extend(exposures);
         }
     }
-    cx.facts
-        .require_bounds(current.iter().map(|exposure| &exposure.topic))?;
+    if let Some(review) = review {
+        warn_of_expired_manifest(cx, review, plan)?;
+    }
     if !review.is_some_and(Review::accepts_all) {
         let recorded = review.iter().flat_map(|review| &review.old.exposures);
-        remember(cx, plan, recorded.cloned(), current, (found, *now_ms))?;
+        remember(cx, plan, recorded.cloned().collect(), current, (found, *now_ms))?;
     }
     Ok((!topics.is_empty()).then_some(Action::RepairTopics { topics, changes }))
 }
@@ -72,7 +77,7 @@ fn list(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Plan) -> Known<
         &config.application_id,
         partitioning::layout(cx, plan).unwrap_or_default(),
     );
-    plan.topics = Topic::of_topology(&plan.description, cx.topology.event_time().is_exact());
+    plan.topics = Topic::of_topology(cx.topology, &plan.description, id);
     for Topic { info, .. } in &mut plan.topics {
         let missing = layout.missing.iter().find(|missing| missing.name == info.name);
         let partitions = missing.map(|missing| missing.partitions);
@@ -103,39 +108,51 @@ fn is_reconfigured(review: &Review<'_>, topic: &Topic, exposures: &[Exposure]) -
         .changes
         .iter()
         .filter_map(|change| review.old.stores.get(&change.name));
-    exposures.iter().all(|exposure| exposure.setting.ends_with(".ms"))
-        && stores.any(|store| store.changelog_topic() == Some(topic.name()))
+    exposures.iter().all(Topic::may_have_wanted) && stores.any(|store| store.changelog_topic() == Some(topic.name()))
 }
 
-/// Keeps each exposure that may have removed a record, until that record is no longer needed.
+fn warn_of_expired_manifest(cx: Context<'_>, review: &Review<'_>, plan: &mut Plan) -> Known {
+    let topic = manifest::topic(&cx.config.application_id);
+    let exists = cx.facts.settings.iter().any(|(found, _)| found.contains_key(&topic));
+    if exists && !review.has_manifest() && cx.facts.bounds(&topic)?.any(|(_, range)| range.start > 0) {
+        plan.warnings.push(format!(
+            "retention has deleted the manifest from {topic}, so this start cannot detect a change that the state does not \
+             allow; if an operator with state has changed, rebuild that state"
+        ));
+    }
+    Ok(())
+}
+
+/// Keeps each exposure that has removed a record or still can, until such a record is no longer needed.
 fn remember(
     cx: Context<'_>,
     plan: &mut Plan,
-    recorded: impl Iterator<Item = Exposure>,
+    mut recorded: Vec<Exposure>,
     current: Vec<Exposure>,
     (found, now_ms): (&SettingsByTopic, i64),
 ) -> Known {
+    recorded.retain(|exposure| found.contains_key(&exposure.topic));
+    (cx.facts).require_bounds(recorded.iter().chain(&current).map(|exposure| &exposure.topic))?;
+    let may_have_harmed = |exposure: &Exposure| {
+        let mut ranges = cx.facts.bounds(&exposure.topic)?.map(|(_, range)| range);
+        Ok(match exposure.danger {
+            Danger::Deletion => ranges.any(|range| range.start > 0),
+            _ => ranges.any(|range| range.end > 0),
+        })
+    };
     for mut exposure in recorded {
-        let Some(settings) = found.get(&exposure.topic) else {
-            continue;
-        };
-        if settings.is_some() && !current.contains(&exposure) {
-            exposure.ended_ms.get_or_insert(now_ms);
-        }
-        plan.exposures.insert(exposure);
-    }
-    for exposure in current {
-        let mut partitions = cx.facts.bounds(&exposure.topic)?;
-        if partitions.any(|(_, range)| {
-            if exposure.danger == Danger::Deletion {
-                range.start > 0
-            } else {
-                range.end > 0
-            }
-        }) {
+        let has_ended = found[&exposure.topic].is_some() && !current.contains(&exposure);
+        exposure.ended_ms = exposure.ended_ms.or(has_ended.then_some(now_ms));
+        if !has_ended || may_have_harmed(&exposure)? {
             plan.exposures.insert(exposure);
         }
     }
+    for exposure in current {
+        if may_have_harmed(&exposure)? {
+            plan.exposures.insert(exposure);
+        }
+    }
+    plan.exposures.extend(cx.unrepaired.iter().cloned());
     (plan.exposures).retain(|exposure| plan.topics.iter().any(|topic| topic.is_harmed_by(exposure, now_ms)));
     Ok(())
 }

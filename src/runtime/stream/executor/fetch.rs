@@ -133,6 +133,8 @@ fn handle_offset_out_of_range(
         && let Ok(bounds) = consumer.bounds(partition)
         && bounds.is_none_or(|(first, end)| !(first..=end).contains(&position))
     {
+        let first = bounds.map(|(first, _)| first).filter(|first| position < *first);
+        cx.completeness.check_skip(partition, || Ok(first))?;
         task.out_of_range(input, bounds, has_state(&cx.topology))?;
         if let Some(source) = task.source_of(input).filter(|_| !task.logs.wants_reopening) {
             mark_gap(&cx.topology, task.graph(), source);
