@@ -90,7 +90,10 @@ impl NodeSpec {
         if self.has_zookeeper {
             return Ok(());
         }
-        let quick = ["-Xmx128m", "-XX:+UseSerialGC"].map(str::to_owned);
+        let mut quick = ["-Xmx128m", "-XX:+UseSerialGC"].map(str::to_owned).to_vec();
+        // The tool loads each class that the settings name.
+        let class_path = |option: &&String| option.starts_with("--class-path=");
+        quick.extend(self.jvm_options.iter().filter(class_path).cloned());
         let status = self
             .java(&quick)?
             .args(QUICK_START)

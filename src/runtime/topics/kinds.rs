@@ -306,6 +306,8 @@ impl Topic {
             _ => 0,
         };
         let is_recent = exposure.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < needed_ms);
-        exposure.topic == *self.name() && kept_ms < needed_ms && is_recent
+        // The records of a backlog can have any age.
+        let is_short = kept_ms < needed_ms || self.kind == Kind::Repartition;
+        exposure.topic == *self.name() && is_short && is_recent
     }
 }
