@@ -3,6 +3,8 @@ import java.io.InputStreamReader;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.common.acl.*;
 import org.apache.kafka.common.config.ConfigResource;
@@ -14,6 +16,8 @@ import org.apache.kafka.server.policy.CreateTopicPolicy;
 
 /** Imitates a managed service: its topic policy in the broker, and its administrator as a program. */
 public class Provider implements CreateTopicPolicy, AlterConfigPolicy {
+    /** The controller also asks the AlterConfigPolicy about a new topic, before the CreateTopicPolicy. */
+    private static final Set<String> CREATED = ConcurrentHashMap.newKeySet();
     private Map<String, ?> rules;
 
     @Override
@@ -25,12 +29,13 @@ public class Provider implements CreateTopicPolicy, AlterConfigPolicy {
     public void validate(CreateTopicPolicy.RequestMetadata request) {
         if (!request.topic().startsWith("__")) {
             request.configs().forEach(this::check);
+            CREATED.add(request.topic());
         }
     }
 
     @Override
     public void validate(AlterConfigPolicy.RequestMetadata request) {
-        if (request.resource().type() == ConfigResource.Type.TOPIC) {
+        if (request.resource().type() == ConfigResource.Type.TOPIC && CREATED.contains(request.resource().name())) {
             request.configs().forEach(this::check);
             require(request.configs().keySet().stream().noneMatch(name -> name.matches(rule("fixed", ""))));
         }

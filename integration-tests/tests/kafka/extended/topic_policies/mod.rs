@@ -16,6 +16,7 @@ use millstream::{
 use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, kafka_libs};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::runtime::Runtime;
 
 const WAIT: Duration = Duration::from_secs(120);
 const SERVERLESS_SETTINGS: &str =
@@ -153,11 +154,13 @@ impl Service {
         assert!(java.wait().unwrap().success());
     }
 
-    async fn run_all_programs(&self) {
-        self.run_the_readme_program().await;
-        self.answer_requests().await;
-        self.start_warm_with_a_repartition().await;
-        self.promote().await;
+    fn run_all_programs(&self) {
+        Runtime::new().unwrap().block_on(async {
+            self.run_the_readme_program().await;
+            self.answer_requests().await;
+            self.start_warm_with_a_repartition().await;
+            self.promote().await;
+        });
     }
 
     async fn run_the_readme_program(&self) {
@@ -263,42 +266,42 @@ async fn close(app: KafkaStreams) {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn msk_serverless() {
+#[test]
+fn msk_serverless() {
     let rules = [
         ("allowed", SERVERLESS_SETTINGS),
         ("fixed", "cleanup.policy"),
         ("max.max.message.bytes", RECORD_BYTES),
     ];
     let service = Service::start(&rules, true);
-    service.run_all_programs().await;
+    service.run_all_programs();
 
     let copy = |builder: &StreamsBuilder| builder.table::<String, i64>("totals").to_stream().to("alerts");
-    let rejection = service.deploy(|app| app.journal(days(35)), ("table", copy)).await;
+    let rejection = Runtime::new()
+        .unwrap()
+        .block_on(service.deploy(|app| app.journal(days(35)), ("table", copy)));
     let rejection = rejection.map(drop).unwrap_err().to_string();
     assert!(rejection.contains("min.compaction.lag.ms=3024000000"), "{rejection}");
     let topics = service.admin.admin("test").unwrap().topics(WAIT).unwrap();
     assert!(!topics.contains(&"table-millstream-manifest".to_owned()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn msk_express() {
-    Service::start(&[("allowed", "(?!segment.bytes).*")], true)
-        .run_all_programs()
-        .await;
+#[test]
+fn msk_express() {
+    Service::start(&[("allowed", "(?!segment.bytes).*")], true).run_all_programs();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn confluent_basic() {
+#[test]
+fn confluent_basic() {
     let rules = [
         ("max.max.message.bytes", RECORD_BYTES),
         ("min.segment.bytes", "52428800"),
         ("min.segment.ms", "14400000"),
     ];
-    Service::start(&rules, true).run_all_programs().await;
+    Service::start(&rules, true).run_all_programs();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn without_the_right_to_create_topics() {
-    Service::start(&[], false).run_all_programs().await;
+#[test]
+fn without_the_right_to_create_topics() {
+    Service::start(&[], false).run_all_programs();
 }
