@@ -157,7 +157,7 @@ impl Service {
     fn run_all_programs(&self) {
         Runtime::new().unwrap().block_on(async {
             self.run_the_readme_program().await;
-            self.answer_requests().await;
+            self.respond_to_requests().await;
             self.start_warm_with_a_repartition().await;
             self.promote().await;
         });
@@ -184,7 +184,7 @@ impl Service {
         assert_eq!(self.values("alerts"), [3]);
     }
 
-    async fn answer_requests(&self) {
+    async fn respond_to_requests(&self) {
         self.admin.create_request_topics(&["requests"], 2).unwrap();
         self.admin.create_topics(&["verdicts"], 2).unwrap();
         let limits = |builder: &StreamsBuilder| {
