@@ -31,12 +31,17 @@ fn standby_replica_is_promoted() {
         observer.produce("in", &keys.collect::<Vec<_>>()).unwrap();
     };
     let written = |topic: &str| observer.read_committed(topic).unwrap().len() as u64;
-    feed(1);
+    // The first instance can process a whole round before the second one gets a task.
+    let mut rounds = 0;
     until("both have work", || {
+        feed(1);
+        rounds += 1;
+        until("a round is counted", || written("out") >= rounds * KEYS);
         [&first, &second].iter().all(|app| app.metrics().records_processed > 0)
     });
     feed(2);
-    until("every record is counted", || written("out") >= 3 * KEYS);
+    rounds += 2;
+    until("every record is counted", || written("out") >= rounds * KEYS);
     until("the copies are complete", || {
         // If a task has moved earlier, its new owner has read part of the changelog by restoration, not as a standby.
         let read = [&first, &second].map(|app| app.metrics().standby_records + app.metrics().records_restored);
@@ -48,13 +53,18 @@ fn standby_replica_is_promoted() {
         .block_on(first.close(CloseOptions::default().timeout(Duration::ZERO)))
         .ok();
     feed(1);
-    until("the survivor counts everything", || written("out") >= 4 * KEYS);
+    rounds += 1;
+    until("the survivor counts everything", || written("out") >= rounds * KEYS);
     let after = second.metrics();
     assert!(after.tasks_restored > before.tasks_restored, "{after:?}");
     let restored = after.records_restored - before.records_restored;
     assert!(restored < before.standby_records / 20, "{restored} of {before:?}");
     let counts = committed_counts(&observer, "out");
     assert_eq!(counts.len() as u64, KEYS);
-    assert!(counts.values().all(|counts| *counts == [1, 2, 3, 4]));
+    assert!(
+        counts
+            .values()
+            .all(|counts| counts.iter().copied().eq(1..=rounds as i64))
+    );
     runtime.block_on(second.close(CloseOptions::default())).unwrap();
 }
