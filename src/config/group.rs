@@ -28,14 +28,16 @@ pub(crate) struct GroupSettings {
     pub(crate) probing_interval: Duration,
     pub(crate) standby_tags: Vec<String>,
     pub(crate) with_kafka_streams: bool,
-    /// Whether the topology is exact and has requests, so that callers wait during a failover.
+    /// Whether the topology is exact, so that one stopped task holds all output.
+    pub(crate) is_exact: bool,
+    /// Whether it also has requests, so that callers wait during a failover.
     pub(crate) is_service: bool,
 }
 
 /// Kafka's own default, for both protocols.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+pub(crate) const KAFKA_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 /// The shortest timeout that brokers allow in a classic group by default.
-const SERVICE_SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+const EXACT_SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Default for GroupSettings {
     fn default() -> Self {
@@ -49,6 +51,7 @@ impl Default for GroupSettings {
             probing_interval: Duration::from_secs(60),
             standby_tags: Vec::new(),
             with_kafka_streams: false,
+            is_exact: false,
             is_service: false,
         }
     }
@@ -91,18 +94,22 @@ impl GroupSettings {
     }
 
     pub(crate) fn session_timeout(&self) -> Duration {
-        self.session_timeout
-            .unwrap_or(match self.is_service && self.is_classic() {
-                true => SERVICE_SESSION_TIMEOUT,
-                false => SESSION_TIMEOUT,
-            })
+        self.session_timeout.unwrap_or(match self.avoids_pauses() {
+            true => EXACT_SESSION_TIMEOUT,
+            false => KAFKA_SESSION_TIMEOUT,
+        })
+    }
+
+    /// Returns whether the group fails over quickly, and a closing instance waits until others can take its tasks.
+    pub(crate) fn avoids_pauses(&self) -> bool {
+        self.is_exact && self.is_classic()
     }
 }
 
 impl StreamsConfig {
     /// Sets the group protocol. By default an existing group keeps its protocol, and a new group is a streams group if
-    /// the cluster supports that. An exact topology with requests gets a classic group, for its shorter session
-    /// timeout. To switch, stop all instances and restart them with the other protocol. Offsets and state are kept.
+    /// the cluster supports that. An exact topology gets a classic group, which warms tasks up before it moves them, and
+    /// allows a shorter session timeout. To switch, stop all instances and restart them with the other protocol. Offsets and state are kept.
     ///
     /// An empty group keeps its protocol too, so a broker upgrade does not change it. A killed instance remains a
     /// member until its session times out. Until then, an instance that starts with the other protocol gets an error.
@@ -151,15 +158,14 @@ impl StreamsConfig {
     }
 
     /// Sets how long the group waits for a heartbeat before it removes an instance and reassigns its tasks. Default: 45
-    /// s, or 6 s for an exact topology with requests in a classic group. Brokers limit it
+    /// s, or 6 s for an exact topology in a classic group if the brokers allow that. Brokers limit it
     /// (`group.min.session.timeout.ms`, or `group.streams.min.session.timeout.ms` for streams groups).
     ///
     /// An administrator can also configure a streams group directly: `kafka-configs.sh --entity-type groups` sets
-    /// `streams.session.timeout.ms` and `streams.num.standby.replicas`. An exact topology with requests logs a warning
-    /// in a streams group until this setting is given.
+    /// `streams.session.timeout.ms` and `streams.num.standby.replicas`.
     ///
-    /// In an exact topology with this setting or with requests, the other instances abort the open transaction of a
-    /// removed member. Name all instances or none, or that transaction has to time out.
+    /// In an exact topology with this setting, with requests or in a classic group, the other instances abort the open
+    /// transaction of a removed member. Name all instances or none, or that transaction has to time out.
     #[doc(alias = "session.timeout.ms")]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.group.session_timeout = Some(timeout);

@@ -11,7 +11,7 @@ mod rules;
 mod streams;
 
 pub use group::GroupProtocol;
-pub(crate) use group::GroupSettings;
+pub(crate) use group::{GroupSettings, KAFKA_SESSION_TIMEOUT};
 pub use millstream_kafka::{SaslToken, SaslTokens};
 pub use properties::Property;
 #[cfg(not(feature = "rocksdb"))]

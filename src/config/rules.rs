@@ -78,12 +78,12 @@ const RULES: &[Rule] = &[
     Rule {
         setting: "processing_guarantee",
         must: "must be exactly-once or unset with StreamsBuilder::exact()",
-        holds: |c| !c.is_exact || c.exactly_once(),
+        holds: |c| !c.group.is_exact || c.exactly_once(),
     },
     Rule {
         setting: "read_committed",
         must: "must be true or unset with StreamsBuilder::exact(), and isolation.level must not be read_uncommitted",
-        holds: |c| !c.is_exact || c.read_committed != Some(false),
+        holds: |c| !c.group.is_exact || c.read_committed != Some(false),
     },
     Rule {
         setting: "commit_interval",

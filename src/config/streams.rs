@@ -131,8 +131,6 @@ pub struct StreamsConfig {
     pub(crate) client_id: Option<String>,
     pub(crate) guarantee: Option<ProcessingGuarantee>,
     pub(crate) read_committed: Option<bool>,
-    /// Whether the topology comes from `StreamsBuilder::exact`, which changes the default guarantee.
-    pub(super) is_exact: bool,
     pub(crate) commit_interval: Option<Duration>,
     pub(crate) commit_when_idle: bool,
     pub(crate) stream_threads: usize,
@@ -186,7 +184,6 @@ impl StreamsConfig {
             client_id: None,
             guarantee: None,
             read_committed: None,
-            is_exact: false,
             commit_interval: None,
             commit_when_idle: false,
             stream_threads: 1,
@@ -694,12 +691,12 @@ impl StreamsConfig {
 
     /// Applies the defaults that a topology implies. The settings must then be validated again.
     pub(crate) fn adapt_to(&mut self, topology: &crate::dsl::topology::Topology) {
-        self.is_exact = topology.event_time().is_exact();
-        self.group.is_service = self.is_exact && topology.has_requests();
+        self.group.is_exact = topology.event_time().is_exact();
+        self.group.is_service = self.group.is_exact && topology.has_requests();
     }
 
     fn effective_guarantee(&self) -> ProcessingGuarantee {
-        let implied = self.is_exact.then_some(ProcessingGuarantee::ExactlyOnce);
+        let implied = self.group.is_exact.then_some(ProcessingGuarantee::ExactlyOnce);
         self.guarantee.or(implied).unwrap_or_default()
     }
 
@@ -730,7 +727,7 @@ impl fmt::Debug for StreamsConfig {
             .field("bootstrap_servers", &self.bootstrap_servers)
             .field("client_id", &self.client_id)
             .field("processing_guarantee", &self.effective_guarantee())
-            .field("read_committed", &self.read_committed.unwrap_or(self.is_exact))
+            .field("read_committed", &self.read_committed.unwrap_or(self.group.is_exact))
             .field("commit_interval", &self.effective_commit_interval())
             .field("commit_when_idle", &self.commit_when_idle)
             .field("stream_threads", &self.stream_threads)

@@ -34,6 +34,9 @@ pub use crate::runtime::shared::stop_flags::UncaughtAction;
 /// boxed future, which is compiled here. Released programs can rely on those futures being `Send` and `Sync`.
 pub(crate) type SyncFuture<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync>>;
 
+/// The part of the close timeout that a handover leaves for the last commit and for making the state durable.
+const STOP_AFTER_HANDOVER: Duration = Duration::from_secs(10);
+
 /// Options for closing an instance.
 #[derive(Clone, Copy, Debug)]
 pub struct CloseOptions {
@@ -60,8 +63,8 @@ impl CloseOptions {
 
     /// Commits and closes without leaving the group, for a restart. An instance that restarts on the same state
     /// directory gets its tasks back immediately, and no state moves. Until then the tasks are not processed. If it
-    /// does not return, they are reassigned after the session timeout (the group's `streams.session.timeout.ms`, 45 s
-    /// unless configured). Default: leave the group.
+    /// does not return, they are reassigned after the [session timeout](StreamsConfig::session_timeout).
+    /// Default: leave the group.
     #[doc(alias = "REMAIN_IN_GROUP")]
     #[doc(alias = "leaveGroup")]
     pub fn remain_in_group(mut self) -> Self {
@@ -263,6 +266,9 @@ impl KafkaStreams {
     /// Finishes the current records, commits, releases the tasks, leaves the group and makes the state durable, so that
     /// the next start needs no restoration. Does not block the executor.
     ///
+    /// With an exact topology in a classic group, the instance first keeps running until the others have restored the
+    /// state of its tasks. It waits for at most the timeout less 10 s, or half the timeout if that is more.
+    ///
     /// # Errors
     /// The error that had stopped the instance, or `Timeout` if closing took too long.
     pub async fn close(self, options: CloseOptions) -> Result<()> {
@@ -271,12 +277,19 @@ impl KafkaStreams {
 
     fn closing(mut self, options: CloseOptions) -> SyncFuture<Result<()>> {
         Box::pin(async move {
-            self.state.transition_to(State::PendingShutdown);
+            let handover_timeout = options.timeout - (options.timeout / 2).min(STOP_AFTER_HANDOVER);
+            let hands_over =
+                !options.remains_in_group && !options.timeout.is_zero() && self.instance.hand_over(handover_timeout);
+            if !hands_over {
+                self.state.transition_to(State::PendingShutdown);
+            }
             let has_ended = |s: &StateMachine| s.state().is_final();
             // Reserve time for a forced stop.
             let forced_stop_timeout = (options.timeout / 10).min(Duration::from_secs(1));
             let in_time = !options.timeout.is_zero() && {
-                self.instance.request_stop(options.remains_in_group);
+                if !hands_over {
+                    self.instance.request_stop(options.remains_in_group);
+                }
                 let clean_stop_timeout = options.timeout - forced_stop_timeout;
                 tokio::time::timeout(clean_stop_timeout, self.state.wait_until(has_ended))
                     .await

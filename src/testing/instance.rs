@@ -24,7 +24,7 @@ use crate::{
         connect::{ConnectorRunner, ConnectorSetup},
         instance::assembly::{Assembly, ServiceWakers, StreamRunner, stream_threads},
         restore::globals::GlobalRunner,
-        shared::blueprint::Blueprint,
+        shared::{blueprint::Blueprint, link::ToControl},
         startup::{Startup, session::client_id, steps::Steps},
         versions::runner::VersionRunner,
     },
@@ -36,6 +36,9 @@ pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
 
 /// The minimum duration of a step of start-up with history, so that faults hit its load.
 const LOAD_STEP: Duration = Duration::from_millis(20);
+
+/// How long a closing instance waits until others are ready for its tasks.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Instance {
     pub(super) index: usize,
@@ -372,6 +375,9 @@ impl Instance {
     /// Requests a graceful shutdown. If `remains_in_group` is set, the instance remains in the group.
     pub(super) fn request_stop(&mut self, remains_in_group: bool) {
         if let Lifecycle::Up(machines) = &self.lifecycle {
+            if let Some(control) = machines.assembly.handover().filter(|_| !remains_in_group) {
+                return control.send(ToControl::HandOver(HANDOVER_TIMEOUT));
+            }
             machines.assembly.blueprint.state.transition_to(State::PendingShutdown);
             match remains_in_group {
                 true => machines.assembly.blueprint.stop.request_remaining_in_group(),

@@ -23,6 +23,7 @@ pub(super) struct Process {
     pub(super) members: Range<usize>,
     /// The process's values for `Settings::spread_over`.
     pub(super) tags: Vec<Option<String>>,
+    is_closing: bool,
 }
 
 /// Members and processes, in an order that is independent of the join order.
@@ -77,13 +78,14 @@ impl<'a> Group<'a> {
         };
         let mut start = 0;
         for process_members in readable.chunk_by(|(_, a), (_, b)| a.process_id == b.process_id) {
-            let tag = |key: &String| {
+            let tag = |key: &str| {
                 let mut tags = process_members.iter().flat_map(|(_, subscription)| &subscription.tags);
                 tags.find(|(name, _)| name == key).map(|(_, value)| value.clone())
             };
             group.processes.push(Process {
                 members: start..start + process_members.len(),
-                tags: settings.spread_over.iter().map(tag).collect(),
+                tags: settings.spread_over.iter().map(|key| tag(key)).collect(),
+                is_closing: tag(Subscription::CLOSING_TAG).is_some(),
             });
             start += process_members.len();
         }
@@ -96,6 +98,10 @@ impl<'a> Group<'a> {
             }));
         }
         (group, unreadable)
+    }
+
+    pub(super) fn is_closing(&self, process: usize) -> bool {
+        self.processes.get(process).is_some_and(|process| process.is_closing)
     }
 
     /// Returns the owners and lag of each task. A member may report topics and tasks that are not in `facts`. These

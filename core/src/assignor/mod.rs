@@ -3,6 +3,7 @@
 //! This module is free of I/O. `runtime::control::leader` looks up and creates the topics.
 mod balance;
 mod group;
+mod handover;
 mod payload;
 mod placement;
 mod plan;

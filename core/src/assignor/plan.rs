@@ -1,9 +1,10 @@
 //! Computes the members' assignments from their subscriptions.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Instructions, Plan, Settings, TaskFacts,
     group::{Group, Task},
+    handover::hand_over,
     placement::place_tasks,
     standbys::assign_standbys,
     threads::{MemberTasks, assign_members},
@@ -19,24 +20,24 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
             .iter_mut()
             .for_each(|assignment| assignment.error = Instructions::SHUTDOWN);
     } else {
-        // If a changelog end offset is unknown, the lags are only estimates. Every task then stays with its owner.
-        let sticky = tasks
-            .values()
-            .any(|task| task.end.is_none() && !task.changelogs.is_empty());
-        let tasks = group.tasks(tasks);
-        let (placements, loads) = place_tasks(&group, &tasks, settings.acceptable_lag, sticky);
-        let standbys = assign_standbys(&group, &tasks, &placements, loads, settings, sticky);
-        let member_tasks = assign_members(&group, &tasks, &placements, &standbys, sticky);
-        add_tasks(&mut assignments, &group, &tasks, member_tasks);
-        add_endpoints(&mut assignments, &group);
-        // One member is enough to trigger the probing rebalance. If all members rejoin immediately, none is needed.
-        if (sticky || standbys.has_pending_moves)
-            && let Some(assignment) = assignments
-                .iter_mut()
-                .find(|assignment| assignment.join_again_ms.is_none())
-        {
-            assignment.join_again_ms = Some(wall_ms.saturating_add(settings.probing_interval_ms));
+        let closing = group.members.iter().filter(|member| group.is_closing(member.process));
+        let closing: BTreeSet<&str> = closing.map(|member| member.id).collect();
+        if closing.is_empty() {
+            assignments = assign(&group, tasks, settings, wall_ms);
+        } else {
+            let mut staying = members.to_vec();
+            staying.retain(|member| !closing.contains(member.member_id.as_str()));
+            // Both groups have their members in the same order.
+            let mut assigned = assign(&Group::read(&staying, settings).0, tasks, settings, wall_ms).into_iter();
+            for (member, assignment) in group.members.iter().zip(&mut assignments) {
+                if !closing.contains(member.id) {
+                    *assignment = assigned.next().unwrap_or_default();
+                }
+            }
+            let tasks = group.tasks(tasks);
+            hand_over(&mut assignments, &group, &tasks, settings.acceptable_lag, wall_ms);
         }
+        add_endpoints(&mut assignments, &group);
     }
     let ids = group.members.iter().map(|member| member.id.to_owned());
     let mut instructions: BTreeMap<String, Instructions> = ids.zip(assignments).collect();
@@ -45,6 +46,34 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
         instructions,
         unreadable,
     }
+}
+
+/// Returns the assignment of each member of a group in which no process is closing.
+fn assign(
+    group: &Group<'_>,
+    tasks: &BTreeMap<TaskId, TaskFacts>,
+    settings: &Settings,
+    wall_ms: i64,
+) -> Vec<Instructions> {
+    let mut assignments = vec![Instructions::default(); group.members.len()];
+    // If a changelog end offset is unknown, the lags are only estimates. Every task then stays with its owner.
+    let sticky = tasks
+        .values()
+        .any(|task| task.end.is_none() && !task.changelogs.is_empty());
+    let tasks = group.tasks(tasks);
+    let (placements, loads) = place_tasks(group, &tasks, settings.acceptable_lag, sticky);
+    let standbys = assign_standbys(group, &tasks, &placements, loads, settings, sticky);
+    let member_tasks = assign_members(group, &tasks, &placements, &standbys, sticky);
+    add_tasks(&mut assignments, group, &tasks, member_tasks);
+    // One member is enough to trigger the probing rebalance. If all members rejoin immediately, none is needed.
+    if (sticky || standbys.has_pending_moves)
+        && let Some(assignment) = assignments
+            .iter_mut()
+            .find(|assignment| assignment.join_again_ms.is_none())
+    {
+        assignment.join_again_ms = Some(wall_ms.saturating_add(settings.probing_interval_ms));
+    }
+    assignments
 }
 
 fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], member_tasks: MemberTasks) {

@@ -127,7 +127,7 @@ settings! { |c, v|
         /// Standby replicas per stateful task.
         standby_replicas ["num.standby.replicas"] = "0, or the group's setting", NUMBER
             => c.group.standby_replicas = Some(v.number()?);
-        /// Time without a heartbeat before an instance loses its tasks; 6 s for a [service](operations.md#services).
+        /// Time without a heartbeat before an instance loses its tasks; 6 s for an [exact topology](operations.md#pauses-of-an-exact-topology).
         session_timeout ["session.timeout.ms"] = "45 s, or the group's setting", DURATION
             => c.group.session_timeout = Some(v.duration()?);
         /// Time allowed to hand over tasks.

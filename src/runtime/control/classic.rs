@@ -26,9 +26,10 @@ use crate::{
     cluster::{
         ClusterError, ErrorClass, TaskId, TaskLists, TopicPartition, Waker,
         classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
-        codes::FENCED_INSTANCE_ID,
+        codes::{FENCED_INSTANCE_ID, INVALID_SESSION_TIMEOUT},
         derivation::all_inputs,
     },
+    config::KAFKA_SESSION_TIMEOUT,
     hosting::assignment::{Heartbeats, MemberStatus},
     membership::{
         GroupStatus, StatusCode,
@@ -40,6 +41,7 @@ use crate::{
         shared::{
             blueprint::Blueprint,
             link::{ThreadLink, ToControl, ToThread},
+            state_machine::State,
         },
     },
 };
@@ -68,6 +70,8 @@ struct ClassicParts {
     client_id: String,
     positions: Arc<Positions>,
     waker: Arc<dyn Waker>,
+    /// Set once the instance is closing: when it stops, even if no other instance is ready for its tasks.
+    handover_deadline: Option<Duration>,
 }
 
 impl ClassicParts {
@@ -93,6 +97,7 @@ pub(crate) struct ClassicControl {
 struct Member {
     link: ThreadLink,
     membership: ClassicMembership,
+    session_timeout: Duration,
     client: Box<dyn ClassicMember>,
     /// The input partitions of the member's past, current and pending tasks.
     inputs: BTreeMap<TaskId, Vec<TopicPartition>>,
@@ -137,6 +142,7 @@ impl ClassicControl {
                 client_id: client_id.to_owned(),
                 positions: positions.clone(),
                 waker,
+                handover_deadline: None,
             },
             topics: all_inputs(&b.description),
             commands,
@@ -159,6 +165,7 @@ impl ClassicControl {
             }
         }
         if !self.parts.positions.is_state_scan_done() && now.elapsed < STATE_SCAN_TIMEOUT {
+            self.check_handover(now);
             return Next::WaitUntil(now.elapsed + Duration::from_millis(5));
         }
         while let Ok(event) = self.leader.responses.try_recv() {
@@ -185,7 +192,30 @@ impl ClassicControl {
             self.leader.send(ToLeader::StopWatching);
         }
         self.was_leader = leads;
-        wait_until(wake_ms, now)
+        wait_until(wake_ms.min(self.check_handover(now).map_or(i64::MAX, millis)), now)
+    }
+
+    /// Stops a closing instance once the leader has taken its stateful tasks away. Returns the deadline until then.
+    fn check_handover(&self, now: Now) -> Option<Duration> {
+        let b = &self.parts.blueprint;
+        let deadline = self.parts.handover_deadline.filter(|_| !b.stop.requested())?;
+        let tasks = self.members.iter().flat_map(|m| &m.membership.target().active);
+        let tasks = tasks
+            .filter(|task| self.parts.stateful.contains(&task.subtopology))
+            .count();
+        if tasks > 0 && now.elapsed < deadline {
+            return Some(deadline);
+        }
+        if tasks > 0 {
+            tracing::warn!(
+                tasks,
+                "closing before other instances have the state of these tasks, so output stops until they have \
+                 restored it; use standby_replicas, or raise the timeout of CloseOptions"
+            );
+        }
+        b.state.transition_to(State::PendingShutdown);
+        b.stop.request();
+        None
     }
 
     fn command(&mut self, command: ToControl, now: Now) {
@@ -215,6 +245,18 @@ impl ClassicControl {
                     }
                 }
             }
+            ToControl::HandOver(timeout) => {
+                self.parts
+                    .handover_deadline
+                    .get_or_insert(now.elapsed.saturating_add(timeout));
+                if self.check_handover(now).is_some() {
+                    for m in &mut self.members {
+                        // A retry of the last join would lack the tag.
+                        m.last_join = None;
+                        m.membership.join_again();
+                    }
+                }
+            }
             ToControl::Stop => {}
         }
     }
@@ -230,15 +272,10 @@ impl ClassicControl {
                 return link.notify(ToThread::Left);
             }
         };
-        let membership = ClassicMembership::new(ClassicConfig {
-            group_id: group_id.clone(),
-            instance_id: link.config.member_id.clone(),
-            session_timeout_ms: i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX),
-            beat_interval_ms: millis(HEARTBEAT_INTERVAL.min(session_timeout / 10)),
-        });
         self.members.push(Member {
+            membership: new_membership(&link, group_id, session_timeout),
+            session_timeout,
             link,
-            membership,
             client,
             inputs: BTreeMap::new(),
             running: Vec::new(),
@@ -364,6 +401,15 @@ impl ClassicControl {
     }
 }
 
+fn new_membership(link: &ThreadLink, group_id: &str, session_timeout: Duration) -> ClassicMembership {
+    ClassicMembership::new(ClassicConfig {
+        group_id: group_id.to_owned(),
+        instance_id: link.config.member_id.clone(),
+        session_timeout_ms: i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX),
+        beat_interval_ms: millis(HEARTBEAT_INTERVAL.min(session_timeout / 10)),
+    })
+}
+
 /// Returns whether this member is the leader but has computed no assignment, as after a static member's restart.
 fn membership_leads_without_plan(membership: &ClassicMembership, assignments: &[(String, Vec<u8>)]) -> bool {
     membership.is_leader() && assignments.is_empty()
@@ -392,7 +438,7 @@ impl Member {
         }
         Ok(JoinGroup {
             identity,
-            session_timeout_ms: i32::try_from(settings.session_timeout().as_millis()).unwrap_or(i32::MAX),
+            session_timeout_ms: i32::try_from(self.session_timeout.as_millis()).unwrap_or(i32::MAX),
             rebalance_timeout_ms: self.link.config.rebalance_timeout_ms,
             protocols,
         })
@@ -411,6 +457,9 @@ impl Member {
         let reads = owned.active.iter().filter_map(|task| self.inputs.get(task));
         let mut tags = config.client_tags.clone();
         tags.push((FINGERPRINT_TAG.to_owned(), parts.fingerprint.clone()));
+        if parts.handover_deadline.is_some() {
+            tags.push((Subscription::CLOSING_TAG.to_owned(), String::new()));
+        }
         let subscription = Subscription {
             topics: topics.to_vec(),
             owned: reads.flatten().cloned().collect(),
@@ -563,6 +612,18 @@ impl Member {
 
     fn fail(&mut self, error: ClusterError, parts: &ClassicParts) {
         let (b, group_id) = (&parts.blueprint, &parts.blueprint.config.application_id);
+        let has_short_default =
+            b.config.group.session_timeout.is_none() && self.session_timeout < KAFKA_SESSION_TIMEOUT;
+        if error.code == INVALID_SESSION_TIMEOUT && has_short_default {
+            tracing::warn!(
+                "the brokers reject a session timeout of {:?}, so output stops for {KAFKA_SESSION_TIMEOUT:?} if an \
+                 instance dies; set session_timeout to their group.min.session.timeout.ms",
+                self.session_timeout
+            );
+            self.session_timeout = KAFKA_SESSION_TIMEOUT;
+            self.membership = new_membership(&self.link, group_id, self.session_timeout);
+            return;
+        }
         match &b.config.group.instance_name {
             // Bypasses the error handler: a replacement thread would fence the other process again.
             Some(name) if error.code == FENCED_INSTANCE_ID => {

@@ -187,7 +187,7 @@ impl StreamsControl {
                     m.membership.leave();
                 }
             }
-            ToControl::Stop => {}
+            ToControl::HandOver(_) | ToControl::Stop => {}
         }
     }
 

@@ -129,6 +129,15 @@ impl Assembly {
         }
     }
 
+    /// Returns the recipient of [`ToControl::HandOver`], if the instance hands its tasks over before it closes.
+    pub(crate) fn handover(&self) -> Option<ControlHandle> {
+        self.blueprint
+            .config
+            .group
+            .avoids_pauses()
+            .then(|| self.control.clone())
+    }
+
     /// Stops the services after all stream threads have stopped.
     pub(crate) fn threads_have_ended(&self) {
         // Threads can stop without a call to `close`, for example when a group-wide shutdown is requested.

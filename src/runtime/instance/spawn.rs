@@ -24,6 +24,7 @@ use crate::{
         restore::globals::GlobalRunner,
         shared::{
             blueprint::Blueprint,
+            link::{ControlHandle, ToControl},
             state_machine::{State, ThreadState},
             stop_flags::StopFlags,
         },
@@ -94,6 +95,7 @@ impl ThreadControls {
 pub(crate) struct Instance {
     supervisor: Option<JoinHandle<()>>,
     controls: ThreadControls,
+    handover: Option<ControlHandle>,
 }
 
 impl Instance {
@@ -142,6 +144,7 @@ impl Instance {
             wakers: Wakers::default(),
             stop: b.stop.clone(),
         };
+        let handover = assembly.handover();
         let mut threads = StreamThreads {
             assembly,
             clock,
@@ -169,11 +172,21 @@ impl Instance {
         Ok(Self {
             supervisor: Some(supervisor),
             controls,
+            handover,
         })
     }
 
     pub(crate) fn controls(&self) -> &ThreadControls {
         &self.controls
+    }
+
+    /// Requests a stop within `timeout`, when other instances are ready for the tasks. Returns false if this instance
+    /// does not wait for that.
+    pub(crate) fn hand_over(&self, timeout: Duration) -> bool {
+        self.handover
+            .as_ref()
+            .map(|control| control.send(ToControl::HandOver(timeout)))
+            .is_some()
     }
 
     pub(crate) fn request_stop(&self, remains_in_group: bool) {
@@ -196,6 +209,7 @@ impl Instance {
         let closing = Closing(Self {
             supervisor: Some(supervisor),
             controls: self.controls.clone(),
+            handover: None,
         });
         CLOSING_INSTANCES.fetch_add(1, SeqCst);
         closing.0.request_stop(false);

@@ -7,6 +7,7 @@ use std::{
         atomic::{AtomicBool, Ordering::SeqCst},
         mpsc::{Receiver, Sender},
     },
+    time::Duration,
 };
 
 use crate::{
@@ -43,6 +44,8 @@ pub(crate) enum ToControl {
         member: u64,
         shutdown_application: bool,
     },
+    /// Stops the instance once other instances can take its tasks without a restoration, or after this time.
+    HandOver(Duration),
     /// Ends the control thread, after all members have left.
     Stop,
 }

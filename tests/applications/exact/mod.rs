@@ -11,6 +11,7 @@ mod empty_rows;
 mod exceptions;
 mod failover;
 mod foreign_joins;
+mod handover;
 mod implied;
 mod join_observers;
 mod lagging;

@@ -10,6 +10,9 @@ const RUNNING: i64 = -2;
 const UNKNOWN: i64 = -3;
 
 impl Subscription {
+    /// The client tag of a member whose process is closing, and keeps its tasks until others have caught up.
+    pub const CLOSING_TAG: &str = "millstream.closing";
+
     /// Encodes the subscription, including its envelope.
     pub fn encode(&self) -> Result<Vec<u8>> {
         envelope::write_subscription(self, self.user_data()?)

@@ -5,7 +5,7 @@ use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 
 use super::{
     rules,
-    world::{World, member, subtopology, task},
+    world::{ACCEPTABLE_LAG, World, member, subtopology, task},
 };
 use crate::{
     assignor::{Position, Subscription, plan},
@@ -125,6 +125,7 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
             .iter()
             .map(|(s, p, sum)| (task(*s, *p), position(*sum)))
             .collect(),
+        tags: world.closing_tag(*process).into_iter().collect(),
         ..Subscription::default()
     };
     member(&at.to_string(), &subscription)
@@ -161,8 +162,48 @@ proptest! {
     }
 
     #[test]
-    fn claimed_tasks_are_never_assigned_to_another_member(claims in claims(), ends in vec(prop::option::of(0..30_000_i64), 2), standbys in 0..3_usize) {
+    fn closing_processes_run_their_tasks_until_the_next_owners_have_caught_up(
+        mut world in worlds(),
+        threads in vec(1..4_usize, 1..5),
+        closing in prop::collection::btree_set(0..5_u8, 1..4),
+        speed in 20_000..200_000_i64,
+    ) {
+        for (process, threads) in (1..).zip(threads) {
+            world.start(process, threads);
+        }
+        world.settle();
+        world.catch_up();
+        let before = world.owners();
+        world.closing = closing;
+        let has_successor = world.threads.values().any(|thread| !world.closing.contains(&thread.process));
+        for round in 0.. {
+            prop_assert!(round <= if has_successor { 200_000 / speed + 8 } else { 1 }, "a process waits too long");
+            rules::check_join_order_independence(&world);
+            world.apply_plan(&world.plan());
+            let owners = world.owners();
+            for (task, process) in &owners {
+                prop_assert!(world.lag(*process, task) <= ACCEPTABLE_LAG, "{task:?} needs a restoration");
+                prop_assert!(!world.closing.contains(process) || before[task] == *process);
+            }
+            for process in world.closing.clone() {
+                if !owners.values().any(|owner| *owner == process) {
+                    world.stop(process);
+                }
+            }
+            if owners.len() == before.len() && owners.values().all(|owner| !world.closing.contains(owner)) || world.threads.is_empty() {
+                break;
+            }
+            // Released tasks are assigned in the next rebalance, which follows immediately.
+            if owners.len() == before.len() {
+                world.advance_replicas(speed);
+            }
+        }
+    }
+
+    #[test]
+    fn claimed_tasks_are_never_assigned_to_another_member(claims in claims(), ends in vec(prop::option::of(0..30_000_i64), 2), standbys in 0..3_usize, closing in prop::option::of(0..4_u8)) {
         let mut world = World::new([subtopology(0, 4, Some(1)), subtopology(1, 4, Some(1)), subtopology(2, 4, None)]).with_standbys(standbys);
+        world.closing.extend(closing);
         for (id, facts) in &mut world.tasks {
             facts.end = ends.get(id.subtopology as usize).copied().flatten();
         }

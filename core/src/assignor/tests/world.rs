@@ -61,6 +61,7 @@ pub(super) struct World {
     /// The changelog position of each task, by process.
     pub(super) disks: BTreeMap<u8, BTreeMap<TaskId, i64>>,
     pub(super) zones: BTreeMap<u8, String>,
+    pub(super) closing: BTreeSet<u8>,
     pub(super) generation: i32,
 }
 
@@ -78,6 +79,7 @@ impl World {
             threads: BTreeMap::new(),
             disks: BTreeMap::new(),
             zones: BTreeMap::new(),
+            closing: BTreeSet::new(),
             generation: 0,
         }
     }
@@ -115,6 +117,12 @@ impl World {
         self.end(task) - self.disks[&process].get(task).copied().unwrap_or(0)
     }
 
+    pub(super) fn closing_tag(&self, process: u8) -> Option<(String, String)> {
+        self.closing
+            .contains(&process)
+            .then(|| (Subscription::CLOSING_TAG.to_owned(), String::new()))
+    }
+
     pub(super) fn subscription(&self, id: &str) -> Subscription {
         let thread = &self.threads[id];
         let inputs = thread.active.iter().flat_map(|task| self.tasks[task].inputs.clone());
@@ -147,6 +155,7 @@ impl World {
                 .get(&thread.process)
                 .map(|zone| ("zone".to_owned(), zone.clone()))
                 .into_iter()
+                .chain(self.closing_tag(thread.process))
                 .collect(),
             ..Subscription::default()
         }

@@ -168,7 +168,9 @@ impl Case<'_> {
             self.versions(),
         );
         let config = |version: &Plan| match version.exact {
-            Some(_) => config.clone(),
+            // By default, an exact topology gets a classic group.
+            Some(_) if self.seed.is_multiple_of(4) => config.clone(),
+            Some(_) => config.clone().group_protocol(protocol),
             None => config.clone().processing_guarantee(guarantee(version.exactly_once)),
         };
         let topology = build::topology(&versions[0], origin)?;

@@ -1,7 +1,9 @@
 //! Tests on real Kafka which group protocol an application chooses if `group_protocol` is not set.
 use millstream::cluster::{Cluster, GroupKind};
 use millstream::prelude::*;
-use millstream_integration_tests::kafka::{KAFKA_VERSION, KafkaServer, ServerConfig};
+use millstream_integration_tests::kafka::{KAFKA_VERSION, KafkaServer, NewRecord, ServerConfig};
+
+use crate::support::{TIMEOUT, committed_counts, until};
 
 /// Starts two instances, checks that both join a group of the `expected` kind, and closes them. If `first` is set,
 /// the first instance starts earlier and uses that protocol.
@@ -57,4 +59,46 @@ fn run_with_streams_groups(version: &str) {
         // The group is empty now.
         run(&server, "old", None, GroupKind::Classic).await;
     });
+}
+
+/// The brokers reject the default session timeout of an exact topology.
+#[test]
+fn an_exact_topology_gets_a_classic_group_and_hands_its_tasks_over() {
+    const KEYS: usize = 60_000;
+    let server =
+        KafkaServer::start_with(&ServerConfig::new(1).property("group.min.session.timeout.ms", 10_000)).unwrap();
+    let observer = server.observer().unwrap();
+    observer.create_topics(&["in", "out"], 2).unwrap();
+    let (runtime, root) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let start = |dir| {
+        let builder = StreamsBuilder::exact();
+        let values = builder
+            .stream::<String, String>("in")
+            .group_by(|_, value| value.clone());
+        values.count().to_stream().to("out");
+        let app = server.access().application("exact").state_dir(root.path().join(dir));
+        runtime.block_on(app.start(builder.build().unwrap())).unwrap()
+    };
+    let count_to = |count| {
+        let records = Vec::from_iter((0..KEYS).map(|n| NewRecord::new(format!("k{n}"), format!("v{n}"))));
+        observer.produce("in", &records).unwrap();
+        until("the records are counted", || {
+            observer.read_committed("out").unwrap().len() >= count * KEYS
+        });
+    };
+    let first = start("a");
+    count_to(1);
+    let second = start("b");
+    runtime
+        .block_on(first.close(CloseOptions::default().timeout(TIMEOUT)))
+        .unwrap();
+    count_to(2);
+    assert!(
+        committed_counts(&observer, "out")
+            .values()
+            .all(|counts| *counts == [1, 2])
+    );
+    // Each of the two tasks may be `acceptable_recovery_lag` behind.
+    assert!(second.metrics().records_restored <= 20_000, "{:?}", second.metrics());
+    runtime.block_on(second.close(CloseOptions::default())).unwrap();
 }

@@ -36,7 +36,7 @@ pub(super) struct Departures {
 impl Departures {
     pub(super) fn new(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> cluster::Result<Option<Self>> {
         let group = &b.config.group;
-        if !b.topology.event_time().is_exact() || (!group.is_service && group.session_timeout.is_none()) {
+        if !(group.avoids_pauses() || group.is_service || group.is_exact && group.session_timeout.is_some()) {
             return Ok(None);
         }
         let client_id = format!("{client_id}-failover");

@@ -1,16 +1,16 @@
 //! Chooses between the streams and the classic group protocol if `group_protocol` is not set.
 //!
 //! An existing group keeps its protocol even while it is empty, so neither a broker upgrade nor an outage changes it. A
-//! new group uses the streams protocol if the brokers support it, unless it is that of a service. The group coordinator
-//! supplies both facts, so instances that start together make the same choice.
+//! new group uses the streams protocol if the brokers support it, unless its topology is exact. The group coordinator
+//! supplies all these facts, so instances that start together make the same choice.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    cluster::{self, Cluster, ErrorClass, GroupKind, codes::UNSUPPORTED_VERSION},
+    cluster::{self, Cluster, ErrorClass, GroupAdmin, GroupKind, codes::UNSUPPORTED_VERSION},
     config::{GroupProtocol, StreamsConfig},
     error::{Error, ErrorKind, Result},
-    runtime::startup::steps::Timer,
+    runtime::{io::retry::AUTHORIZATION_ERRORS, shared::topology::backup_group, startup::steps::Timer},
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,12 +59,12 @@ impl ProtocolChoice {
     pub(crate) fn log(&self, config: &StreamsConfig) {
         let (group, settings) = (&config.application_id, &config.group);
         tracing::info!(group, protocol = ?self.protocol, "joining with this protocol because {}", self.reason);
-        if settings.is_service && !settings.is_classic() && settings.session_timeout.is_none() {
+        if settings.is_exact && !settings.is_classic() {
             tracing::warn!(
                 group,
-                "if an instance dies, requests wait for the session timeout of the streams group, 45 s by default: \
-                 lower group.streams.min.session.timeout.ms on the brokers and set session_timeout, or stop all \
-                 instances and choose GroupProtocol::Classic"
+                "a streams group moves tasks without a warm-up, so all output stops while a moved task is restored, \
+                 and after a crash also for the group's session timeout, 45 s by default. To avoid that, stop all \
+                 instances and start them with group_protocol(GroupProtocol::Classic); offsets and state are kept"
             );
         }
     }
@@ -84,7 +84,10 @@ fn look_up(cluster: &dyn Cluster, config: &StreamsConfig) -> cluster::Result<Pro
     let (protocol, reason) = match groups.protocol(group, REQUEST_TIMEOUT)? {
         Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
         Some(_) => (GroupProtocol::Classic, "the existing group uses it"),
-        None if config.group.is_service => (GroupProtocol::Classic, "it allows a short session timeout"),
+        None if config.group.is_service || config.group.is_exact && !is_being_recreated(groups.as_mut(), config)? => (
+            GroupProtocol::Classic,
+            "it warms tasks up and allows a short session timeout",
+        ),
         None => match groups.describe(group, REQUEST_TIMEOUT) {
             Ok(_) => (GroupProtocol::Streams, "the cluster has streams groups"),
             Err(error) if error.code == UNSUPPORTED_VERSION => {
@@ -94,4 +97,17 @@ fn look_up(cluster: &dyn Cluster, config: &StreamsConfig) -> cluster::Result<Pro
         },
     };
     Ok(ProtocolChoice { protocol, reason })
+}
+
+/// Returns whether a group that no member has joined replaces a streams group, as after a change of the topology.
+///
+/// The offsets are then in the backup group or already back in the group, so they are read in that order. A new
+/// application has at most a start offset without metadata, unless its state has moved from another application.
+fn is_being_recreated(groups: &mut dyn GroupAdmin, config: &StreamsConfig) -> cluster::Result<bool> {
+    let has_backup = match groups.committed(&backup_group(config), REQUEST_TIMEOUT) {
+        Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) => false,
+        offsets => !offsets?.is_empty(),
+    };
+    let offsets = groups.committed(&config.application_id, REQUEST_TIMEOUT)?;
+    Ok(has_backup || config.move_state_from.is_none() && offsets.iter().any(|offset| !offset.metadata.is_empty()))
 }

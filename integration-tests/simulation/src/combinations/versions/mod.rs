@@ -56,11 +56,8 @@ fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
         .stream_threads(pick(draw, &[1, 1, 1, 2]))
         .buffered_records_per_partition(pick(draw, &[2, 20, 1_000]));
     let (instances, standbys) = pick(draw, &[(2, 0), (2, 0), (2, 0), (3, 0), (4, 0), (4, 1)]);
-    let config = in_group(
-        config,
-        pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]),
-        standbys,
-    );
+    let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
+    let config = in_group(config, protocol, standbys).group_protocol(protocol);
     Simulator::new(config, topology)
         .instances(instances)
         .standbys(standbys)
