@@ -789,6 +789,10 @@ pub trait GroupClient: Send {
     fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
         None
     }
+    /// Sets the offsets that later heartbeats report, if the brokers accept them. Each inactive task with local state
+    /// has the sum of its changelog offsets, and that of the end offsets if it is a replica.
+    #[doc(hidden)]
+    fn set_task_offsets(&mut self, _offsets: Vec<(TaskId, i64, Option<i64>)>) {}
 }
 
 /// Manages topics. Each call blocks for up to `timeout`, so do not call these methods while processing records.

@@ -2,7 +2,7 @@
 use std::{slice, sync::Arc};
 
 use millstream::cluster::{
-    Cluster, GroupKind, HeartbeatRequest,
+    Cluster, GroupKind, HeartbeatRequest, TaskId,
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, SyncGroup},
 };
 
@@ -83,6 +83,8 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
     standbys("1")?;
 
     let mut member = Member::new(cluster, names, "a", &topology_reading(&[names.topic("in")]))?;
+    // Brokers before Kafka 4.4 would reject the heartbeat if the client sent these.
+    member.client.set_task_offsets(vec![(TaskId::new(0, 1), 7, Some(9))]);
     member.heartbeat(HeartbeatRequest {
         user_endpoint: Some(("localhost".into(), 7_001)),
         ..member.join_request()

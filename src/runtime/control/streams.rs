@@ -24,7 +24,7 @@ use crate::{
     membership::{Action, Membership},
     runtime::{
         Next,
-        restore::source_tables::warn_of_missing_standbys,
+        restore::{positions::Positions, source_tables::warn_of_missing_standbys},
         shared::{
             blueprint::Blueprint,
             link::{ThreadLink, ToControl, ToThread},
@@ -61,6 +61,7 @@ struct JoinTopologies {
 pub(crate) struct StreamsControl {
     blueprint: Arc<Blueprint>,
     group: Box<dyn GroupClient>,
+    positions: Arc<Positions>,
     commands: Receiver<ToControl>,
     members: Vec<Member>,
     topologies: JoinTopologies,
@@ -74,6 +75,7 @@ impl StreamsControl {
     pub(crate) fn new(
         b: &Arc<Blueprint>,
         client_id: &str,
+        positions: &Arc<Positions>,
         commands: Receiver<ToControl>,
         waker: Arc<dyn Waker>,
     ) -> Result<Self, Error> {
@@ -82,6 +84,7 @@ impl StreamsControl {
         Ok(Self {
             blueprint: b.clone(),
             group: b.cluster.group(&format!("{client_id}-control"), group_id, waker)?,
+            positions: positions.clone(),
             commands,
             members: Vec::new(),
             topologies: JoinTopologies {
@@ -103,6 +106,12 @@ impl StreamsControl {
             }
         }
         let b = &self.blueprint;
+        let is_active = |task: &_| {
+            self.members
+                .iter()
+                .any(|m| m.membership.target().active.binary_search(task).is_ok())
+        };
+        self.group.set_task_offsets(self.positions.of_inactive_tasks(is_active));
         while let Some((id, result)) = self.group.poll() {
             let Some(index) = self.members.iter().position(|m| m.in_flight == Some(id)) else {
                 continue;

@@ -74,17 +74,17 @@ impl Assembly {
     pub(crate) fn new(blueprint: Blueprint, wakers: ServiceWakers) -> Result<(Self, Services)> {
         let blueprint = Arc::new(blueprint);
         let client_id = client_id(&blueprint);
-        let positions = blueprint.config.group.is_classic().then(Arc::<Positions>::default);
+        let positions = Arc::<Positions>::default();
         let (sender, commands) = channel();
         let waker = wakers.control;
-        let (control_machine, leader) = match &positions {
-            None => {
-                let streams = StreamsControl::new(&blueprint, &client_id, commands, waker.clone())?;
+        let (control_machine, leader) = match blueprint.config.group.is_classic() {
+            false => {
+                let streams = StreamsControl::new(&blueprint, &client_id, &positions, commands, waker.clone())?;
                 (Control::Streams(Box::new(streams)), None)
             }
-            Some(positions) => {
+            true => {
                 let (leader, handle) = GroupLeader::new(&blueprint, &client_id, wakers.leader, waker.clone())?;
-                let classic = ClassicControl::new(&blueprint, &client_id, positions, commands, handle, waker.clone());
+                let classic = ClassicControl::new(&blueprint, &client_id, &positions, commands, handle, waker.clone());
                 (Control::Classic(Box::new(classic)), Some(leader))
             }
         };

@@ -1,5 +1,5 @@
-//! Tracks the changelog offsets of the local state. In a classic group, members report them when they join, so that the
-//! leader can assign each task to the instance that has its state.
+//! Tracks the changelog offsets of the local state. Members report them to their group, so that it can assign each task
+//! to an instance that has its state.
 
 use std::{
     collections::BTreeMap,
@@ -28,6 +28,8 @@ pub(crate) struct Positions {
 struct KnownPositions {
     /// The sum of each task's checkpointed changelog offsets.
     on_disk: BTreeMap<TaskId, i64>,
+    /// The sum of the end offsets, for the tasks that have a standby replica here.
+    ends: BTreeMap<TaskId, i64>,
     /// The active stateful tasks of each member.
     running: BTreeMap<u64, Vec<TaskId>>,
 }
@@ -39,6 +41,20 @@ impl Positions {
 
     pub(crate) fn set(&self, task: TaskId, sum: i64) {
         self.lock().on_disk.insert(task, sum);
+    }
+
+    pub(super) fn set_end(&self, task: TaskId, sum: Option<i64>) {
+        match sum {
+            Some(sum) => self.lock().ends.insert(task, sum),
+            None => self.lock().ends.remove(&task),
+        };
+    }
+
+    /// Returns the offsets and end offsets for a streams group.
+    pub(crate) fn of_inactive_tasks(&self, is_active: impl Fn(&TaskId) -> bool) -> Vec<(TaskId, i64, Option<i64>)> {
+        let known = self.lock();
+        let inactive = known.on_disk.iter().filter(|(task, _)| !is_active(task));
+        Vec::from_iter(inactive.map(|(task, sum)| (*task, *sum, known.ends.get(task).copied())))
     }
 
     pub(crate) fn forget(&self, task: TaskId) {
@@ -79,15 +95,12 @@ impl Positions {
 }
 
 impl UpdaterParts {
-    /// Reads the offsets of all task directories, on the first call only.
+    /// Reads the offsets of all task directories for a classic group, on the first call only. A streams group gets
+    /// only those of the tasks that this process has opened, so that its start does not wait.
     pub(in crate::runtime) fn scan_state_dir(&self) {
-        let Some(positions) = self
-            .positions
-            .as_ref()
-            .filter(|positions| !positions.is_state_scan_done())
-        else {
+        if !self.config.group.is_classic() || self.positions.is_state_scan_done() {
             return;
-        };
+        }
         for name in self.engine.idle_tasks().unwrap_or_default() {
             let subtopology = task_of(&name).and_then(|task| find_subtopology(&self.topology, task.subtopology));
             let Some(subtopology) = subtopology else { continue };
@@ -98,19 +111,20 @@ impl UpdaterParts {
                 }
             }
         }
-        positions.finish_state_scan();
+        self.positions.finish_state_scan();
     }
 
     pub(in crate::runtime) fn close(&self, name: &str, database: TaskDatabase) {
         self.record_offsets(name, &database);
+        if let Some(task) = task_of(name) {
+            self.positions.set_end(task, None);
+        }
         self.metrics.registry.stores.forget(name);
         close(name, database);
     }
 
     pub(in crate::runtime) fn record_offsets(&self, name: &str, database: &TaskDatabase) {
-        let (Some(positions), Some(task)) = (&self.positions, task_of(name)) else {
-            return;
-        };
+        let Some(task) = task_of(name) else { return };
         let Some(subtopology) = find_subtopology(&self.topology, task.subtopology) else {
             return;
         };
@@ -122,13 +136,13 @@ impl UpdaterParts {
         let offsets = stores.map(|(index, _)| database.offset(StoreIndex(index as u32)).unwrap_or(0));
         let offsets: Vec<i64> = offsets.collect();
         if !offsets.is_empty() {
-            positions.set(task, offsets.iter().sum());
+            self.positions.set(task, offsets.iter().sum());
         }
     }
 
     pub(in crate::runtime) fn forget_offsets(&self, name: &str) {
-        if let (Some(positions), Some(task)) = (&self.positions, task_of(name)) {
-            positions.forget(task);
+        if let Some(task) = task_of(name) {
+            self.positions.forget(task);
         }
     }
 }

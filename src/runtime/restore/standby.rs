@@ -238,6 +238,8 @@ fn follow(
         .update(&replica, parts.consumer.as_ref(), now.elapsed);
     if replica.restored() > before {
         parts.record_offsets(replica.task(), replica.database());
+        let ends = replica.standings(parts.consumer.as_ref()).map(|store| store.end);
+        parts.positions.set_end(task, ends.sum());
     }
     let progress = progress.and_then(|progress| {
         follow_commits(task, &mut replica, &mut staleness, parts, now)?;

@@ -3,10 +3,12 @@
 //! A tokio task on the I/O thread sends the requests in order. A request that fails with `NOT_SENT` has had no effect.
 //! A request that fails with `LOST` or `TIMED_OUT` may have taken effect.
 pub(crate) mod classic;
+mod task_offsets;
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
 };
 
 use millstream_cluster::{
@@ -16,6 +18,7 @@ use millstream_cluster::{
 };
 use tokio::sync::mpsc;
 
+use self::task_offsets::OffsetReports;
 use crate::{
     admin::groups::{committed, describe_streams_group},
     connection::{
@@ -31,14 +34,24 @@ use crate::{
 };
 
 type Responses = Arc<Mutex<VecDeque<(RequestId, Result<GroupResponse>)>>>;
-/// The endpoints from the latest heartbeat response, until the caller takes them.
-type Endpoints = Arc<Mutex<Option<Vec<QueryEndpoint>>>>;
+
+/// What heartbeats exchange besides the fields of their requests and responses.
+#[derive(Default)]
+struct Extras {
+    /// The endpoints from the latest response, until the caller takes them.
+    endpoints: Option<Vec<QueryEndpoint>>,
+    offsets: OffsetReports,
+}
+
+fn lock(extras: &Mutex<Extras>) -> MutexGuard<'_, Extras> {
+    extras.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The caller's handle to the group task.
 pub(crate) struct WireGroup {
     requests: mpsc::UnboundedSender<(RequestId, GroupRequest)>,
     responses: Responses,
-    endpoints: Endpoints,
+    extras: Arc<Mutex<Extras>>,
     next_id: u64,
     // Keeps the I/O thread alive.
     _shared: Arc<Shared>,
@@ -49,12 +62,12 @@ impl WireGroup {
         let (requests, mut inbox) = mpsc::unbounded_channel();
         let responses = Responses::default();
         let response_queue = responses.clone();
-        let endpoints = Endpoints::default();
-        let latest_endpoints = endpoints.clone();
+        let extras = Arc::<Mutex<Extras>>::default();
+        let shared_extras = extras.clone();
         let mut coordinator = Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id);
         shared.spawn(async move {
             while let Some((id, request)) = inbox.recv().await {
-                let mut response = send_request(&mut coordinator, request, &latest_endpoints).await;
+                let mut response = send_request(&mut coordinator, request, &shared_extras).await;
                 coordinator.handle_result(&mut response);
                 response_queue
                     .lock()
@@ -66,7 +79,7 @@ impl WireGroup {
         Self {
             requests,
             responses,
-            endpoints,
+            extras,
             next_id: 0,
             _shared: shared,
         }
@@ -95,19 +108,23 @@ impl GroupClient for WireGroup {
     }
 
     fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
-        self.endpoints.lock().unwrap_or_else(PoisonError::into_inner).take()
+        lock(&self.extras).endpoints.take()
+    }
+
+    fn set_task_offsets(&mut self, offsets: Vec<heartbeat::TaskOffsets>) {
+        lock(&self.extras).offsets.latest = offsets;
     }
 }
 
 async fn send_request(
     coordinator: &mut Coordinator,
     request: GroupRequest,
-    latest_endpoints: &Endpoints,
+    extras: &Mutex<Extras>,
 ) -> Result<GroupResponse> {
     let group_id = coordinator.group_id.clone();
     let connection = coordinator.connection().await?;
     match request {
-        GroupRequest::Heartbeat(request) => send_heartbeat(connection, &group_id, &request, latest_endpoints).await,
+        GroupRequest::Heartbeat(request) => send_heartbeat(connection, &group_id, &request, extras).await,
         GroupRequest::CommitOffsets { identity, offsets } => {
             let request = offsets::commit_request(&identity, &offsets);
             let response = connection.request(&request, offsets::VERSIONS).await?;
@@ -136,7 +153,7 @@ async fn send_heartbeat(
     connection: &mut Connection,
     group_id: &str,
     request: &HeartbeatRequest,
-    latest_endpoints: &Endpoints,
+    extras: &Mutex<Extras>,
 ) -> Result<GroupResponse> {
     if connection.api_versions.version(heartbeat::KEY, (0, 0)).is_none() {
         return Err(no_streams_groups("it does not support StreamsGroupHeartbeat"));
@@ -144,15 +161,27 @@ async fn send_heartbeat(
     if !connection.api_versions.has_feature("streams.version", 1) {
         return Err(no_streams_groups("feature streams.version is off"));
     }
+    // Version 1 came with Kafka 4.4. Earlier brokers reject task offsets.
+    let offsets = (connection.api_versions.version(heartbeat::KEY, (1, 1))).and_then(|_| {
+        lock(extras)
+            .offsets
+            .due(&request.member_id, request.member_epoch, Instant::now())
+    });
     let mut response = connection
         .exchange(heartbeat::FRAME, |body| {
-            heartbeat::encode_request(group_id, request, body);
+            heartbeat::encode_request(group_id, request, offsets.as_deref(), body);
             Ok(())
         })
         .await?;
     let response = heartbeat::decode_response(&mut response).map_err(|_| malformed("StreamsGroupHeartbeat"))?;
     if let Some(endpoints) = response.endpoints {
-        *latest_endpoints.lock().unwrap_or_else(PoisonError::into_inner) = Some(endpoints);
+        lock(extras).endpoints = Some(endpoints);
+    }
+    if let Some(offsets) = offsets.filter(|_| response.error_code == 0) {
+        let (member, interval_ms) = (&request.member_id, response.task_offset_interval_ms);
+        lock(extras)
+            .offsets
+            .acknowledge(member, offsets, interval_ms, Instant::now());
     }
     match i32::from(response.error_code) {
         0 => match missing_create_acl(group_id, &response.heartbeat) {

@@ -25,7 +25,16 @@ const PRESENT: i8 = 1;
 /// The epoch is constant, because brokers do not support topology updates yet.
 const TOPOLOGY_EPOCH: i32 = 0;
 
-pub(crate) fn encode_request(group_id: &str, request: &HeartbeatRequest, out: &mut BytesMut) {
+/// A task, the sum of its changelog offsets, and that of the end offsets.
+pub(crate) type TaskOffsets = (TaskId, i64, Option<i64>);
+
+/// Without `offsets`, the broker keeps those that it has.
+pub(crate) fn encode_request(
+    group_id: &str,
+    request: &HeartbeatRequest,
+    offsets: Option<&[TaskOffsets]>,
+    out: &mut BytesMut,
+) {
     put_string(out, group_id);
     put_string(out, &request.member_id);
     out.put_i32(request.member_epoch);
@@ -52,10 +61,24 @@ pub(crate) fn encode_request(group_id: &str, request: &HeartbeatRequest, out: &m
         Some(tags) => put_array(out, tags, put_pair),
         None => put_varint(out, 0),
     }
-    put_varint(out, 0); // task offsets: optional, and rejected by brokers before 4.4
-    put_varint(out, 0); // task end offsets
+    match offsets {
+        Some(offsets) => {
+            put_task_offsets(out, offsets.iter().map(|(task, offset, _)| (*task, *offset)));
+            put_task_offsets(out, offsets.iter().filter_map(|(task, _, end)| Some((*task, (*end)?))));
+        }
+        None => out.put_slice(&[0, 0]),
+    }
     out.put_u8(u8::from(request.shutdown_application));
     put_tags(out);
+}
+
+fn put_task_offsets(out: &mut BytesMut, offsets: impl Iterator<Item = (TaskId, i64)>) {
+    put_array(out, &Vec::from_iter(offsets), |out, (task, offset)| {
+        put_string(out, &task.subtopology.to_string());
+        out.put_i32(task.partition);
+        out.put_i64(*offset);
+        put_tags(out);
+    });
 }
 
 fn put_topology(out: &mut BytesMut, topology: &TopologyDescription) {
@@ -127,6 +150,7 @@ pub(crate) struct Response {
     pub(crate) error_code: i16,
     pub(crate) error_message: Option<String>,
     pub(crate) heartbeat: HeartbeatResponse,
+    pub(crate) task_offset_interval_ms: i32,
     /// The query endpoints and their partitions, or `None` if they are unchanged.
     pub(crate) endpoints: Option<Vec<QueryEndpoint>>,
 }
@@ -139,7 +163,7 @@ pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
     let member_epoch = get_i32(from)?;
     let heartbeat_interval_ms = get_i32(from)?;
     let _acceptable_lag = get_i32(from)?;
-    let _task_offset_interval_ms = get_i32(from)?;
+    let task_offset_interval_ms = get_i32(from)?;
     let status = get_nullable_array(from, get_status)?.unwrap_or_default();
     let active = get_nullable_array(from, get_tasks)?;
     let standby = get_nullable_array(from, get_tasks)?;
@@ -163,6 +187,7 @@ pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
         error_code,
         error_message,
         heartbeat,
+        task_offset_interval_ms,
         endpoints,
     })
 }

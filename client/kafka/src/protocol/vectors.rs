@@ -58,7 +58,7 @@ const DESCRIPTION: &str = "00000002 00 00000000 02 0000 00 0267 07537461626c65 0
 fn check_request(correlation: i32, client: &'static str, group: &str, request: &HeartbeatRequest, hex: &str) {
     let client = StrBytes::from_static_str(client);
     let encoded = encode_frame(FRAME, correlation, &client, |body| {
-        encode_request(group, request, body);
+        encode_request(group, request, None, body);
         Ok(())
     });
     let encoded = encoded.expect("encodes");
@@ -259,7 +259,7 @@ fn join_is_encoded_like_that_of_the_java_client() {
 fn tasks_are_grouped_by_subtopology_in_order() {
     let owned = TaskLists::of_active([TaskId::new(1, 0), TaskId::new(0, 1), TaskId::new(0, 0)]);
     let mut body = bytes::BytesMut::new();
-    encode_request("g", &request_with_tasks(owned), &mut body);
+    encode_request("g", &request_with_tasks(owned), None, &mut body);
     let lists = from_hex("03 0230 03 00000000 00000001 00 0231 02 00000000 00 01 01");
     assert!(body.windows(lists.len()).any(|window| window == lists));
 }

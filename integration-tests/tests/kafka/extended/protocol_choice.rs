@@ -1,9 +1,11 @@
 //! Tests on real Kafka which group protocol an application chooses if `group_protocol` is not set.
+use std::process::Command;
+
 use millstream::cluster::{Cluster, GroupKind};
 use millstream::prelude::*;
-use millstream_integration_tests::kafka::{KAFKA_VERSION, KafkaServer, NewRecord, ServerConfig};
+use millstream_integration_tests::kafka::{KAFKA_VERSION, KafkaServer, NewRecord, ServerConfig, kafka_libs};
 
-use crate::support::{TIMEOUT, committed_counts, until};
+use crate::support::{TIMEOUT, committed_counts, count_by_key, until};
 
 /// Starts two instances, checks that both join a group of the `expected` kind, and closes them. If `first` is set,
 /// the first instance starts earlier and uses that protocol.
@@ -101,4 +103,31 @@ fn an_exact_topology_gets_a_classic_group_and_hands_its_tasks_over() {
     // Each of the two tasks may be `acceptable_recovery_lag` behind.
     assert!(second.metrics().records_restored <= 20_000, "{:?}", second.metrics());
     runtime.block_on(second.close(CloseOptions::default())).unwrap();
+}
+
+#[test]
+fn a_standby_replica_reports_its_offsets_to_a_streams_group() {
+    let config = ServerConfig::new(1)
+        .property("group.streams.min.task.offset.interval.ms", 1_000)
+        .property("group.streams.task.offset.interval.ms", 1_000);
+    let server = KafkaServer::start_with(&config).unwrap();
+    let observer = server.observer().unwrap();
+    observer.create_topics(&["in", "out"], 1).unwrap();
+    let (runtime, root) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let _apps = ["a", "b"].map(|dir| {
+        let app = server.access().application("offsets").state_dir(root.path().join(dir));
+        runtime
+            .block_on(app.standby_replicas(1).start(count_by_key("in", "out")))
+            .unwrap()
+    });
+    let records = Vec::from_iter((0..25).map(|n| NewRecord::new(format!("k{n}"), "")));
+    observer.produce("in", &records).unwrap();
+    until("the Java client sees the offsets", || {
+        let mut java = Command::new("java");
+        java.arg("-cp").arg(kafka_libs().unwrap().join("*"));
+        java.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/java/TaskOffsets.java"));
+        let output = java.args([server.bootstrap(), "offsets"]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).contains("offset 25\nend 25\n")
+    });
 }

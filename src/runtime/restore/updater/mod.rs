@@ -144,8 +144,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) cluster_hash: Option<u32>,
     completeness: Arc<Completeness>,
     pub(crate) tombstone_retention: TombstoneRetention,
-    /// The local changelog offsets, which only a classic group needs.
-    pub(crate) positions: Option<Arc<Positions>>,
+    pub(crate) positions: Arc<Positions>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) views: Arc<Views>,
 }
@@ -183,7 +182,7 @@ impl StateUpdater {
         b: &Arc<Blueprint>,
         client_id: &str,
         waker: Arc<dyn Waker>,
-        positions: Option<Arc<Positions>>,
+        positions: Arc<Positions>,
         globals: Arc<Globals>,
     ) -> Result<(Self, UpdaterHandle)> {
         let ((sender, commands), id) = (channel(), &b.config.application_id);
