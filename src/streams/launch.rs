@@ -1,6 +1,9 @@
 //! Starts an instance. Settings and topics are validated first, so that an invalid setup fails immediately.
 use std::{
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -17,7 +20,7 @@ use crate::{
     queries::Queries,
     runtime::{
         connect::ConnectorSetup,
-        instance::spawn::{Instance, blocking, is_any_instance_closing},
+        instance::spawn::{Instance, cancellable, is_any_instance_closing},
         shared::{blueprint::Blueprint, coarse_clock::TickingClock, state_machine::StateMachine},
         startup::{
             DeploymentPlan, Startup,
@@ -32,7 +35,8 @@ use crate::{
 impl KafkaStreamsBuilder {
     /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores and
     /// its [history](Self::history), which takes time proportional to their size, and joined the group.
-    /// An invalid setup fails within 30 s. Requires a tokio runtime with time enabled.
+    /// An invalid setup fails within 30 s. Requires a tokio runtime with time enabled. Dropping the future stops the
+    /// start-up and releases the state directory.
     ///
     /// # Errors
     /// By kind: `Configuration`, `BrokerUnavailable`, `UnsupportedBroker`, `MissingSourceTopic`, `IncorrectlyPartitioned`,
@@ -73,11 +77,13 @@ impl KafkaStreamsBuilder {
     }
 
     fn plan(self, cluster: Arc<dyn Cluster>, topology: Topology) -> SyncFuture<Result<DeploymentPlan>> {
-        Box::pin(self.with_startup(cluster, topology, |startup, admin, clock| {
-            let now = unthrottled(&*startup.cluster, move || clock.now());
-            let steps = Steps::new(now, async |timer| startup.dry_run(timer, admin).await);
-            complete(steps, &AtomicBool::new(false))
-        }))
+        Box::pin(
+            self.with_startup(cluster, topology, Arc::default(), |startup, admin, clock, cancelled| {
+                let now = unthrottled(&*startup.cluster, move || clock.now());
+                let steps = Steps::new(now, async |timer| startup.dry_run(timer, admin).await);
+                complete(steps, cancelled)
+            }),
+        )
     }
 
     fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> SyncFuture<Result<KafkaStreams>> {
@@ -96,22 +102,27 @@ impl KafkaStreamsBuilder {
         cancelled: Arc<AtomicBool>,
     ) -> Result<KafkaStreams> {
         let handle = self.handle.clone();
-        self.with_startup(cluster, topology, move |mut startup, admin, clock| {
-            startup.engine = open_state_dir(&startup.config, &startup.topology)?;
-            let now = unthrottled(&*startup.cluster, move || clock.now());
-            let steps = Steps::new(now, async |timer| startup.run(timer, admin).await);
-            let blueprint = complete(steps, &cancelled)?;
-            let progress = Arc::new(Progress::new(
-                blueprint.cluster.clone(),
-                admin,
-                &blueprint.topology,
-                blueprint.patterns.clone(),
-                blueprint.counts.clone(),
-                &blueprint.config.application_id,
-                clock.now().wall_ms,
-            )?);
-            KafkaStreams::spawn(blueprint, clock, progress, handle)
-        })
+        self.with_startup(
+            cluster,
+            topology,
+            cancelled,
+            move |mut startup, admin, clock, cancelled| {
+                startup.engine = open_state_dir(&startup.config, &startup.topology, cancelled)?;
+                let now = unthrottled(&*startup.cluster, move || clock.now());
+                let steps = Steps::new(now, async |timer| startup.run(timer, admin).await);
+                let blueprint = complete(steps, cancelled)?;
+                let progress = Arc::new(Progress::new(
+                    blueprint.cluster.clone(),
+                    admin,
+                    &blueprint.topology,
+                    blueprint.patterns.clone(),
+                    blueprint.counts.clone(),
+                    &blueprint.config.application_id,
+                    clock.now().wall_ms,
+                )?);
+                KafkaStreams::spawn(blueprint, clock, progress, handle)
+            },
+        )
         .await
     }
 
@@ -120,18 +131,25 @@ impl KafkaStreamsBuilder {
         mut self,
         cluster: Arc<dyn Cluster>,
         topology: Topology,
-        work: impl FnOnce(Startup, &mut dyn Admin, Clock) -> Result<T> + Send + 'static,
+        cancelled: Arc<AtomicBool>,
+        work: impl FnOnce(Startup, &mut dyn Admin, Clock, &AtomicBool) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         self.config.adapt_to(&topology);
         self.config.validate_for_given_cluster()?;
         for warning in topology.warnings().iter() {
             tracing::warn!("{warning}");
         }
+        if cfg!(panic = "abort") {
+            tracing::warn!(
+                "this program is built with panic = \"abort\", so a panic in a function of the topology ends the \
+                 process, and reaches no handler or dead letter topic"
+            );
+        }
         let (id, executor) = (
             Some(self.config.application_id.clone()),
             crate::runtime::instance::calls::current_executor(),
         );
-        let run = move || {
+        let run = move |cancelled: &AtomicBool| {
             let (config, clock) = (self.config, Clock::new());
             let startup = Startup {
                 warm_start: self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?,
@@ -145,9 +163,12 @@ impl KafkaStreamsBuilder {
                 executor,
             };
             let mut admin = startup.cluster.admin(&client_id(&startup.config))?;
-            work(startup, admin.as_mut(), clock)
+            work(startup, admin.as_mut(), clock, cancelled)
         };
-        blocking(move || application_scope::within(id, run)).await
+        cancellable(cancelled, move |cancelled| {
+            application_scope::within(id, || run(cancelled))
+        })
+        .await
     }
 }
 
@@ -248,11 +269,13 @@ fn join_timeout(config: &StreamsConfig) -> Duration {
 }
 
 /// Opens and exclusively locks the state directory.
-fn open_state_dir(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
+fn open_state_dir(config: &StreamsConfig, topology: &Topology, cancelled: &AtomicBool) -> Result<StateEngine> {
     loop {
+        // Read this first, because the holder may finish closing just after the attempt has failed.
+        let was_closing = is_any_instance_closing();
         match state_dir::open(config, topology) {
-            // An instance that was just dropped may still hold the lock.
-            Err(e) if e.kind() == ErrorKind::StateLocked && is_any_instance_closing() => {
+            // An instance that was just dropped may still hold the lock. A cancelled start would wait for itself.
+            Err(e) if e.kind() == ErrorKind::StateLocked && was_closing && !cancelled.load(SeqCst) => {
                 std::thread::sleep(Duration::from_millis(10));
             }
             opened => return opened,

@@ -34,6 +34,7 @@ mod join_many;
 mod journal;
 mod json_errors;
 mod keyed_operators;
+mod life_cycle;
 mod log_identity;
 mod long_work;
 mod many_tasks;

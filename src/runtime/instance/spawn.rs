@@ -2,8 +2,8 @@
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering::SeqCst},
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
     thread::JoinHandle,
     time::Duration,
@@ -206,13 +206,16 @@ impl Instance {
         let Some(supervisor) = self.supervisor.take() else {
             return;
         };
-        let closing = Closing(Self {
+        let instance = Self {
             supervisor: Some(supervisor),
             controls: self.controls.clone(),
             handover: None,
-        });
-        CLOSING_INSTANCES.fetch_add(1, SeqCst);
-        closing.0.request_stop(false);
+        };
+        let closing = Closing {
+            instance,
+            _count: ClosingCount::new(),
+        };
+        closing.instance.request_stop(false);
         if let Ok(executor) = tokio::runtime::Handle::try_current() {
             executor.spawn_blocking(move || drop(closing));
         }
@@ -244,10 +247,29 @@ impl Instance {
 
 /// A dropped instance that is shutting down. The wait for its threads is in `Drop`, so that it also happens if tokio
 /// cancels the `spawn_blocking` task.
-struct Closing(Instance);
+struct Closing {
+    instance: Instance,
+    _count: ClosingCount,
+}
 
-/// The number of dropped instances in this process that are still shutting down.
+/// The number of dropped instances and cancelled starts in this process that are still shutting down.
 static CLOSING_INSTANCES: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts in [`CLOSING_INSTANCES`] until it is dropped.
+struct ClosingCount;
+
+impl ClosingCount {
+    fn new() -> Self {
+        CLOSING_INSTANCES.fetch_add(1, SeqCst);
+        Self
+    }
+}
+
+impl Drop for ClosingCount {
+    fn drop(&mut self) {
+        CLOSING_INSTANCES.fetch_sub(1, SeqCst);
+    }
+}
 
 /// Returns whether a dropped instance may still hold its state directory.
 pub(crate) fn is_any_instance_closing() -> bool {
@@ -256,12 +278,11 @@ pub(crate) fn is_any_instance_closing() -> bool {
 
 impl Drop for Closing {
     fn drop(&mut self) {
-        if !self.0.join_within(Duration::from_secs(10)) {
+        if !self.instance.join_within(Duration::from_secs(10)) {
             tracing::warn!("closing takes too long; forcing the threads to stop");
-            self.0.controls.kill();
-            self.0.join_within(Duration::from_secs(2));
+            self.instance.controls.kill();
+            self.instance.join_within(Duration::from_secs(2));
         }
-        CLOSING_INSTANCES.fetch_sub(1, SeqCst);
     }
 }
 
@@ -415,4 +436,25 @@ pub(crate) async fn blocking<T: Send + 'static>(f: impl FnOnce() -> Result<T> + 
     receiver
         .await
         .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "start-up panicked")))
+}
+
+/// Like [`blocking`], for start-up. If the future is dropped, `cancelled`
+/// is set, and the thread counts as a closing instance until it has released everything.
+pub(crate) async fn cancellable<T: Send + 'static>(
+    cancelled: Arc<AtomicBool>,
+    f: impl FnOnce(&AtomicBool) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    struct CancelOnDrop(Arc<AtomicBool>, Arc<OnceLock<ClosingCount>>);
+
+    impl Drop for CancelOnDrop {
+        fn drop(&mut self) {
+            self.1.get_or_init(ClosingCount::new);
+            self.0.store(true, SeqCst);
+        }
+    }
+
+    let count = Arc::default();
+    let _guard = CancelOnDrop(cancelled.clone(), Arc::clone(&count));
+    // If the result is not received, it is dropped before the count.
+    blocking(move || Ok((f(&cancelled), count))).await?.0
 }

@@ -21,7 +21,7 @@ use crate::{
 /// Any wait that lasts longer than this counts as a stall. For uncommitted work, the commit interval is added.
 const STALL_THRESHOLD: Duration = Duration::from_secs(30);
 
-/// A stall: the instance cannot commit its work or read a partition, or a source or sink makes no progress. The instance may
+/// A stall: the instance cannot commit its work or read a partition, its async calls do not run, or a source or sink makes no progress. The instance may
 /// still be `Running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -41,6 +41,7 @@ pub struct Stall {
 const PARTITION: &str = "a partition to become readable";
 const WRITER: &str = "the slowest input of an ordered topology";
 const CONNECTOR: &str = "a source or sink";
+const RUNTIME: &str = "the tokio runtime that started the application to run its async calls";
 const DISK: &str = "flushes or compactions of its stores";
 
 impl Stall {
@@ -57,8 +58,10 @@ impl Stall {
     /// Returns the instance's stall, if any. Combines `commits`, a stream thread's stall, with the causes in `metrics`.
     pub(crate) fn of_instance(commits: Option<Self>, metrics: &Metrics, now: Duration) -> Option<Self> {
         let stall = Self::combine(commits, metrics.unreadable());
+        // This comes before the blocked tasks, which may be waiting for the calls.
+        let stall = stall.or_else(|| Self::after(metrics.registry.calls.get()?.unresponsive_for(), RUNTIME));
         let stall = Self::with_blocked_tasks(stall, metrics.blocked_tasks());
-        let stall = stall.or_else(|| Self::of_pause(metrics.longest_pause()));
+        let stall = stall.or_else(|| Self::after(metrics.longest_pause(), DISK));
         Self::with_connectors(stall, &metrics.registry.connectors, now)
     }
 
@@ -85,9 +88,9 @@ impl Stall {
         Some(stall)
     }
 
-    /// Returns a stall if a task has been paused for too long while its stores flush or compact.
-    fn of_pause(lasting: Duration) -> Option<Self> {
-        (lasting > STALL_THRESHOLD).then(|| Self::new(lasting, DISK))
+    /// Returns a stall if a task has waited for too long.
+    fn after(lasting: Duration, waits_for: &'static str) -> Option<Self> {
+        (lasting > STALL_THRESHOLD).then(|| Self::new(lasting, waits_for))
     }
 
     /// Adds a source or sink without progress.
@@ -101,7 +104,7 @@ impl Stall {
     }
 
     pub(crate) fn blocks_commits(&self) -> bool {
-        ![PARTITION, WRITER, DISK, CONNECTOR].contains(&self.waits_for)
+        ![PARTITION, WRITER, DISK, RUNTIME, CONNECTOR].contains(&self.waits_for)
     }
 }
 
@@ -110,8 +113,13 @@ impl fmt::Display for Stall {
         if let Some(connector) = &self.connector {
             write!(f, "{connector}{}", if self.waits_for == CONNECTOR { "" } else { "; " })?;
         }
-        if self.waits_for == DISK {
-            return write!(f, "a task has waited {} s for {DISK}", self.lasting.as_secs());
+        if [DISK, RUNTIME].contains(&self.waits_for) {
+            return write!(
+                f,
+                "a task has waited {} s for {}",
+                self.lasting.as_secs(),
+                self.waits_for
+            );
         }
         if let Some(longest) = self.holdups.first() {
             write!(f, "{longest}{}", if self.waits_for == WRITER { "" } else { "; " })?;
@@ -240,8 +248,8 @@ mod tests {
 
     #[test]
     fn long_pause_for_the_disk_is_a_stall_that_does_not_block_commits() {
-        assert_eq!(Stall::of_pause(Duration::from_secs(20)), None);
-        let stall = Stall::of_pause(Duration::from_secs(40)).unwrap();
+        assert_eq!(Stall::after(Duration::from_secs(20), DISK), None);
+        let stall = Stall::after(Duration::from_secs(40), DISK).unwrap();
         assert_eq!(stall.to_string(), format!("a task has waited 40 s for {DISK}"));
         assert!(!stall.blocks_commits());
     }

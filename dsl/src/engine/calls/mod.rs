@@ -60,6 +60,8 @@ pub(crate) trait SharedCalls: Any + Send + Sync {
 pub struct CallRuntime {
     spawn: Arc<dyn Spawn>,
     operators: Mutex<BTreeMap<Arc<str>, Arc<dyn SharedCalls>>>,
+    /// When a future was spawned to see whether the executor runs, until it has run.
+    probe: Arc<Mutex<Option<Duration>>>,
 }
 
 impl CallRuntime {
@@ -67,6 +69,7 @@ impl CallRuntime {
         Arc::new(Self {
             spawn,
             operators: Mutex::default(),
+            probe: Arc::default(),
         })
     }
 
@@ -75,6 +78,24 @@ impl CallRuntime {
             .values()
             .map(|operator| operator.metrics())
             .collect()
+    }
+
+    /// Returns how long the executor has not run while records wait for calls. Call it periodically. The timeouts of the
+    /// calls cannot detect this, because they need the executor too.
+    #[doc(hidden)]
+    pub fn unresponsive_for(&self) -> Duration {
+        if self.metrics().iter().all(|operator| operator.held == 0) {
+            return Duration::ZERO;
+        }
+        let (now, mut probe) = (self.spawn.now(), lock(&self.probe));
+        if let Some(since) = *probe {
+            return now.saturating_sub(since);
+        }
+        *probe = Some(now);
+        drop(probe);
+        let probe = self.probe.clone();
+        self.spawn.spawn(Box::pin(async move { *lock(&probe) = None }));
+        Duration::ZERO
     }
 
     /// Returns the shared state of the operator `name`, and creates it on first use. Returns `None` if it is not a `T`.
