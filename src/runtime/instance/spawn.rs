@@ -37,12 +37,21 @@ use crate::{
 pub(crate) struct ThreadControls {
     wakers: Wakers,
     stop: Arc<StopFlags>,
+    handover: Option<ControlHandle>,
 }
 
 /// The wakers of the stream threads, by index.
 type Wakers = Arc<Mutex<Vec<Arc<ThreadWaker>>>>;
 
 impl ThreadControls {
+    fn new(assembly: &Assembly) -> Self {
+        Self {
+            wakers: Wakers::default(),
+            stop: assembly.blueprint.stop.clone(),
+            handover: assembly.handover(),
+        }
+    }
+
     fn wake(&self) {
         for waker in self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             waker.wake();
@@ -95,7 +104,6 @@ impl ThreadControls {
 pub(crate) struct Instance {
     supervisor: Option<JoinHandle<()>>,
     controls: ThreadControls,
-    handover: Option<ControlHandle>,
 }
 
 impl Instance {
@@ -140,11 +148,7 @@ impl Instance {
         }
         services.extend(spawn_versions(&b, &name, clock)?);
         b.state.transition_to(State::Rebalancing);
-        let controls = ThreadControls {
-            wakers: Wakers::default(),
-            stop: b.stop.clone(),
-        };
-        let handover = assembly.handover();
+        let controls = ThreadControls::new(&assembly);
         let mut threads = StreamThreads {
             assembly,
             clock,
@@ -172,7 +176,6 @@ impl Instance {
         Ok(Self {
             supervisor: Some(supervisor),
             controls,
-            handover,
         })
     }
 
@@ -183,7 +186,8 @@ impl Instance {
     /// Requests a stop within `timeout`, when other instances are ready for the tasks. Returns false if this instance
     /// does not wait for that.
     pub(crate) fn hand_over(&self, timeout: Duration) -> bool {
-        self.handover
+        self.controls
+            .handover
             .as_ref()
             .map(|control| control.send(ToControl::HandOver(timeout)))
             .is_some()
@@ -209,7 +213,6 @@ impl Instance {
         let instance = Self {
             supervisor: Some(supervisor),
             controls: self.controls.clone(),
-            handover: None,
         };
         let closing = Closing {
             instance,
