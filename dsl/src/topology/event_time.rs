@@ -39,7 +39,9 @@ use std::time::Duration;
 /// run all **due work** up to *t*, in the order of due time, operator, partition, key and timer name. Due work is
 /// timers, TTL expiry, final window results, unmatched join records, and what `suppress` or a join's grace period
 /// releases. An operator downstream of held results sees the clock minus the hold. After the last record the clock
-/// rests at the highest timestamp, or follows the wall clock with `close_when_idle`.
+/// rests at the highest timestamp, or follows the wall clock with `close_when_idle`. A topic does not advance the clock
+/// if its sub-topology has no other topic to read, no repartition topic to write, no due work, and neither history nor
+/// `sort_within`.
 ///
 /// In strict order under exactly-once, every key gets this output, whatever the instances, speeds, commits and
 /// failures. The manual's chapter on exact topologies lists what is undefined or depends on the partition count. Ties go

@@ -19,7 +19,9 @@ use millstream::testing::{Faults, Simulator};
 use millstream_simulation::applications::{Application, topology};
 use millstream_simulation::history::{Event, History, Record, RunHeader, Tampering, check};
 use millstream_simulation::{
-    Batch, CLASSIC_SEEDS, Totals, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
+    Batch, CLASSIC_SEEDS, Totals,
+    combinations::{Combination, Mode},
+    history, lifecycle, run_batch, run_seed, scenario,
 };
 
 /// Asserts, once per process, that a seed always gives the same run. The other tests rely on this.
@@ -288,6 +290,24 @@ fn a_merge_with_misplaced_records_keeps_the_order_of_each_key() {
 fn an_input_precedes_its_own_results_in_a_repartition_topic() {
     run_without_failure(4_329_327_036_164..4_329_327_036_165);
     run_without_failure(4_329_327_036_928..4_329_327_036_929);
+}
+
+/// Runs a seed that is not recorded, so that a new operator in the generator can change its topology.
+fn run_with_operator(seed: u64, operator: &str) {
+    let combination = Combination::with_operator(seed, operator).expect("the seed should still draw the operator");
+    if let Err(violation) = combination.run(false) {
+        panic!("{violation}");
+    }
+}
+
+#[test]
+fn ties_reach_the_ids_of_deduplicate_in_the_order_of_their_partitions() {
+    run_with_operator(4_329_327_045_619, "deduplicate across keys");
+}
+
+#[test]
+fn a_source_that_is_processed_on_its_own_expires_no_row_of_another() {
+    run_with_operator(4_329_327_040_544, "sinks of one topic");
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use millstream::dsl::topology::Risk;
 
-use super::super::draw::{has_cycle_between, subtopologies};
-use super::super::plan::{Identity, Op, Plan, SHARED, Tap};
+use super::super::draw::{has_cycle_between, is_scattered, subtopologies};
+use super::super::plan::{Identity, Op, Plan, SHARED};
 
 /// Returns the lane of each node. Lanes are numbered in the order of their first inputs.
 pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
@@ -70,19 +70,21 @@ pub(super) fn shared_topics(plan: &Plan) -> Vec<usize> {
     topics
 }
 
-/// Whether a source reaches its sinks without a topic, a store or a second input, so that it does not move the clock. That
-/// takes `Risk::OutputOrder`, because `exact()` otherwise orders the sinks of a topic.
-pub(super) fn is_only_copied(plan: &Plan, source: usize) -> bool {
-    fn only_copies(plan: &Plan, n: usize) -> bool {
-        let mut children = (n..plan.nodes.len()).filter(|child| plan.nodes[*child].inputs.contains(&n));
-        children.all(|child| match plan.nodes[child].op {
-            Op::Tap(Tap::ForEachAsync) => false,
-            Op::Tap(_) | Op::Filter { .. } | Op::FlatMap => only_copies(plan, child),
-            _ => false,
-        })
-    }
-    let is_plain = matches!(plan.nodes[source].op, Op::Source { .. }) && !plan.producers(source).is_repartitioned;
-    is_plain && plan.accepts(Risk::OutputOrder) && plan.sorting.is_none() && only_copies(plan, source)
+/// Whether a source is processed on its own, without due work, a second input or a topic, so that it does not move the
+/// clock. That takes `Risk::OutputOrder`, because `exact()` otherwise orders the sinks of a topic.
+pub(super) fn is_off_clock(plan: &Plan, source: usize) -> bool {
+    let is_alone = |n: usize| match plan.nodes[n].op {
+        op if op.repartitions() || op.span() > 0 || op.ttl().is_some() => false,
+        Op::Timers(_) | Op::Collections { .. } | Op::ForeignKey { .. } => false,
+        Op::Deduplicate { id, .. } => id == Identity::PerKey,
+        Op::Tap(tap) if tap.topic(n, 0).is_some() && is_scattered(plan, n) => false,
+        _ => plan
+            .sources()
+            .all(|other| other == source || !plan.upstream(n).contains(&other)),
+    };
+    let mut downstream = (source..plan.nodes.len()).filter(|n| plan.upstream(*n).contains(&source));
+    let is_plain = !plan.producers(source).is_repartitioned && plan.sorting.is_none();
+    is_plain && plan.accepts(Risk::OutputOrder) && downstream.all(is_alone)
 }
 
 fn has_store(op: Op) -> bool {

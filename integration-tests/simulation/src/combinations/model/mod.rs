@@ -166,7 +166,8 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         }
     }
     for (time, partition, input) in stamped_input(plan) {
-        if !lanes::is_only_copied(plan, input.source) {
+        let moves_clock = !lanes::is_off_clock(plan, input.source);
+        if moves_clock {
             model.run_due_work(time);
         }
         (model.clock, model.cause, model.partition) = (time, None, partition);
@@ -179,7 +180,9 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
             0,
             Record::of(Key::plain(input.key), input.value, input.time),
         );
-        model.run_overdue_work(input.source);
+        if moves_clock {
+            model.run_overdue_work(input.source);
+        }
         model.read_topics();
     }
     if plan.closes_when_idle {
@@ -250,7 +253,12 @@ impl Model<'_> {
                 self.read_subscriptions(n, left);
             }
             let mut records = std::mem::take(&mut self.states[n].topic);
-            records.sort_by_key(|(writer, _)| *writer);
+            // Partition by partition, because that breaks the ties in the topic by ID of a `deduplicate`.
+            let partition = |record: &Record| match self.plan.nodes[n].op {
+                Op::ManyKeys => 0,
+                _ => self.plan.internal_partition(record.key.id),
+            };
+            records.sort_by_key(|(writer, record)| (partition(record), *writer));
             for (_, record) in records {
                 (self.lane, self.partition) = (self.lanes[n], self.plan.internal_partition(record.key.id));
                 match self.plan.nodes[n].op {
