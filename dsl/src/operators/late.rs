@@ -37,6 +37,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             sources: Arc::new(BTreeSet::from([name.clone()])),
             name,
             repartition_required: false,
+            has_computed_keys: false,
             ..self.clone()
         }
     }

@@ -1,10 +1,11 @@
 //! The `merge` operator.
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, slice::from_ref, sync::Arc};
 
 use crate::{
     engine::{Children, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
+    serde::{Assurance, SharedSerde, normalized},
     stream::{KStream, Named, factory},
-    topology::{Operator, Step, TopologyWriter},
+    topology::{Builder, Operator, Step, TopologyWriter},
 };
 
 /// Forwards every record unchanged. Used for merges and branches.
@@ -28,7 +29,47 @@ pub(super) fn pass_through<K: 'static, V: 'static>() -> Arc<dyn NodeFactory> {
     })
 }
 
+/// Normalizes computed keys before they are merged with keys that must keep their bytes.
+struct NormalizeKeys<K, V> {
+    name: Arc<str>,
+    serde: SharedSerde<K>,
+    children: Children<K, V>,
+}
+impl<K, V> Receiver<K, V> for NormalizeKeys<K, V> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        // If the serde panics, the sink that writes the key reports that.
+        match cx.call(&self.name, || normalized(&*self.serde, record.key)) {
+            Ok(Some(key)) => self.children.forward(cx, record.with_key(&key)),
+            _ => self.children.forward(cx, record),
+        }
+    }
+}
+
 impl<K: 'static, V: 'static> KStream<K, V> {
+    /// Returns the node with computed keys and a [`NormalizeKeys`] for it, if the other stream needs that.
+    fn normalize_before_merge(&self, other: &Self, builder: &Builder) -> Option<(Arc<str>, Arc<dyn NodeFactory>)> {
+        let (computed, kept) = if self.has_computed_keys {
+            (self, other)
+        } else {
+            (other, self)
+        };
+        if !builder.event_time.exact || !computed.has_computed_keys || kept.has_computed_keys {
+            return None;
+        }
+        let of_sources = (builder.source_serdes.iter()).filter_map(|(topic, serdes)| Some((topic, serdes.key.of()?)));
+        let serde = builder.default_serde::<K>().or_else(|| kept.key_serde.clone());
+        let serde = serde.or_else(|| Some(of_sources.min_by_key(|(topic, _)| *topic)?.1));
+        let serde = serde.filter(|serde| serde.assurance() != Assurance::Plain)?;
+        let normalize = factory(move |scope| {
+            Ok(port(NormalizeKeys::<K, V> {
+                name: scope.name().clone(),
+                serde: serde.clone(),
+                children: scope.children()?,
+            }))
+        });
+        Some((builder.nodes[computed.node.0].name.clone(), normalize))
+    }
+
     /// Merges the records of both streams, in no particular order between them.
     ///
     /// Merged topics must be co-partitioned before an operator that keeps state by key; call `repartition()` after the
@@ -72,12 +113,23 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn merge_with(&self, other: &Self, named: impl Into<Named>) -> Self {
         let name = self.next_name(&named.into(), "KSTREAM-MERGE-");
         let factory = pass_through::<K, V>();
+        let mut builder = self.builder.borrow_mut();
+        let normalize = self.normalize_before_merge(other, &builder);
+        let has_computed_keys = (self.has_computed_keys || other.has_computed_keys) && normalize.is_none();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, Operator::pass(), factory.clone());
+            let mut parents = parents.to_vec();
+            // This is no logical node, because that would change which repartition topics the optimizer merges.
+            if let Some((computed, normalize)) = &normalize
+                && let Some(parent) = parents.iter_mut().find(|parent| *parent == computed)
+            {
+                *parent = format!("{name}-normalize-keys").into();
+                writer.add_processor(parent, from_ref(computed), Operator::map(), normalize.clone());
+            }
+            writer.add_processor(name, &parents, Operator::pass(), factory.clone());
         };
         let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
-        let mut builder = self.builder.borrow_mut();
-        let node = builder.add(&[self.node, other.node], name.clone(), Step::Merges, write);
+        let step = Step::Merges { has_computed_keys };
+        let node = builder.add(&[self.node, other.node], name.clone(), step, write);
         self.allow_repartition(&mut builder, node, None, None);
         other.allow_repartition(&mut builder, node, None, None);
         Self {
@@ -89,6 +141,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             value_serde: None,
             sources: Arc::new(sources),
             repartition_required: self.repartition_required || other.repartition_required,
+            has_computed_keys,
         }
     }
 }

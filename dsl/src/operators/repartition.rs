@@ -91,7 +91,7 @@ impl<K: 'static, V: 'static> MergeRepartition for MergeableTopic<K, V> {
     fn can_be_merged(&self) -> bool {
         self.shareable
     }
-    fn merged(&self, all: &[RepartitionRole], builder: &mut Builder) -> Option<GraphNode> {
+    fn merged(&self, all: &[RepartitionRole], has_computed_keys: bool, builder: &mut Builder) -> Option<GraphNode> {
         let (mut key, mut value, mut same_keys) = (None, None, true);
         for other in all {
             let other: &dyn std::any::Any = &**other;
@@ -115,7 +115,7 @@ impl<K: 'static, V: 'static> MergeRepartition for MergeableTopic<K, V> {
             reuse_key_bytes: false,
             // Downstream operators may each use a different serde for the same key.
             forwards_key_bytes: same_keys,
-            has_computed_keys: true,
+            has_computed_keys,
             partitioner: None,
             kind: TopicKind::Repartition,
         };
@@ -236,7 +236,7 @@ fn repartition<K: 'static, V: 'static>(
         value: value.clone(),
         reuse_key_bytes: options.key.is_none() && stream.key_serde.is_some(),
         forwards_key_bytes: true,
-        has_computed_keys: stream.is_scattered(),
+        has_computed_keys: stream.has_computed_keys,
         partitioner: options.partitioner,
         kind,
     };
@@ -250,6 +250,7 @@ fn repartition<K: 'static, V: 'static>(
         value_serde: Some(value),
         sources: Arc::new(BTreeSet::from([source])),
         repartition_required: false,
+        has_computed_keys: false,
     }
 }
 
@@ -260,6 +261,7 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
     name: &str,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
+    has_computed_keys: bool,
 ) -> impl Fn(Arc<str>, &mut TopologyWriter) -> Arc<str> + use<K, V> {
     let counter = builder.counter;
     let names = Names::new(builder, name);
@@ -270,7 +272,7 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
         value,
         reuse_key_bytes: false,
         forwards_key_bytes: true,
-        has_computed_keys: true,
+        has_computed_keys,
         partitioner: None,
         kind: TopicKind::Repartition,
     };
@@ -402,7 +404,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         }
         let value = builder.resolve_serde(name, None, self.value_serde.as_ref());
         let topic = format!("{name}-by-key");
-        let add_topic = added_repartition(&mut builder, &topic, key.clone(), value);
+        let add_topic = added_repartition(&mut builder, &topic, key.clone(), value, self.has_computed_keys);
         let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             if let Some(parent) = parents.first() {
                 add_topic(parent.clone(), writer);
@@ -413,6 +415,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             node: builder.add(&[self.node], source.clone(), Step::ChangesValues, write),
             name: source,
             key_serde: Some(key),
+            has_computed_keys: false,
             ..self.clone()
         }
     }

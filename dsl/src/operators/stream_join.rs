@@ -318,6 +318,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             value_serde: None,
             sources: Arc::new(sources.clone()),
             repartition_required: false,
+            has_computed_keys: false,
         };
         // Incoming key bytes were written by the stream's serde, so they can be reused only if the join uses it too.
         let reuse = |own: &Option<SharedSerde<K>>| KeyReuse::of(&key, joined.key.is_none() && own.is_some());

@@ -325,6 +325,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     value_serde: shared.value,
                     sources: Arc::new(BTreeSet::from([source])),
                     repartition_required: false,
+                    has_computed_keys: false,
                 };
             }
         }

@@ -120,7 +120,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             (Some(_), description) => SinkTarget::Dynamic(description.into()),
         };
         let operator = Operator::output(&target, produced.takes_history);
-        let key = if is_relayed {
+        let key = if is_relayed && self.has_computed_keys {
             CheckedSerde::for_computed_keys(key)
         } else {
             key

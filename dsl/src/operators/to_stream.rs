@@ -89,6 +89,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
             value_serde: value.map(|value| -> SharedSerde<Option<V>> { Arc::new(OptionSerde::new(value)) }),
             sources: self.sources.clone(),
             repartition_required: false,
+            has_computed_keys: false,
         }
     }
 }

@@ -249,6 +249,7 @@ impl StreamsBuilder {
             value_serde: Some(value),
             sources: Arc::new(BTreeSet::from([name])),
             repartition_required: false,
+            has_computed_keys: false,
         }
     }
 

@@ -51,6 +51,8 @@ pub struct KStream<K, V> {
     pub(crate) sources: Arc<BTreeSet<Arc<str>>>,
     /// Whether the key may have changed since the stream was last partitioned.
     pub(crate) repartition_required: bool,
+    /// Whether a function has returned the keys, and they are not normalized yet. The next topic then does that.
+    pub(crate) has_computed_keys: bool,
 }
 
 impl<K, V> Clone for KStream<K, V> {
@@ -63,6 +65,7 @@ impl<K, V> Clone for KStream<K, V> {
             value_serde: self.value_serde.clone(),
             sources: self.sources.clone(),
             repartition_required: self.repartition_required,
+            has_computed_keys: self.has_computed_keys,
         }
     }
 }
@@ -134,6 +137,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             value_serde: derived.value_serde,
             sources: self.sources.clone(),
             repartition_required: self.repartition_required || matches!(derived.step, Step::ChangesKeys),
+            has_computed_keys: self.has_computed_keys || matches!(derived.step, Step::ChangesKeys),
         }
     }
     pub(crate) fn same(&self) -> Derived<K, V> {

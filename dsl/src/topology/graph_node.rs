@@ -19,7 +19,9 @@ pub(crate) enum Step {
     ChangesKeys,
     /// It changes values or types, or must stay upstream of later repartition topics for another reason.
     ChangesValues,
-    Merges,
+    Merges {
+        has_computed_keys: bool,
+    },
     /// A repartition topic with its sink and source.
     Repartition(RepartitionRole),
     /// A stream-stream join. `other_windowed` is the node that stores the records of its other side.
@@ -75,5 +77,5 @@ pub(crate) trait MergeRepartition: std::any::Any {
     /// Returns whether the topic was created implicitly for an operator, rather than by `repartition`.
     fn can_be_merged(&self) -> bool;
     /// Returns one topic, named after this one, that replaces `all`. Returns `None` if their types differ.
-    fn merged(&self, all: &[RepartitionRole], builder: &mut Builder) -> Option<GraphNode>;
+    fn merged(&self, all: &[RepartitionRole], has_computed_keys: bool, builder: &mut Builder) -> Option<GraphNode>;
 }

@@ -33,7 +33,11 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
             })
             .collect();
         let Some(first) = plans.first().cloned() else { continue };
-        let Some(mut merged) = first.merged(&plans, builder) else {
+        let has_computed_keys = match builder.nodes[group.key_changer.0].step {
+            Step::Merges { has_computed_keys } => has_computed_keys,
+            _ => true,
+        };
+        let Some(mut merged) = first.merged(&plans, has_computed_keys, builder) else {
             continue;
         };
         merged.priority = builder.nodes.get(group.key_changer.0).map_or(0, |n| n.priority);
@@ -91,7 +95,7 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
             {
                 group.repartitions.push(id);
             }
-        } else if matches!(node.step, Step::Merges) {
+        } else if matches!(node.step, Step::Merges { .. }) {
             merges.push(id);
         }
     }

@@ -120,8 +120,9 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
         {
             let (key, value) = (serdes.key.clone(), serdes.value.clone());
             output.key_serde = is_exact.then(|| key.clone()).or(output.key_serde);
+            output.has_computed_keys = false;
             let (plan, topic) = (this.clone(), format!("{}-by-key", this.name));
-            let add_topic = added_repartition(builder, &topic, key.clone(), value);
+            let add_topic = added_repartition(builder, &topic, key.clone(), value, input.has_computed_keys);
             node.write_repartitioned = Some(Box::new(move |name, parents, writer| {
                 let first: Arc<str> = format!("{name}-local").into();
                 let key = writer.event_time.ordering_slack().map(|_| key.clone());

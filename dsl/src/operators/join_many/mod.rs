@@ -158,6 +158,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             value_serde: None,
             sources: Arc::new(BTreeSet::from(sources)),
             repartition_required: false,
+            has_computed_keys: false,
         }
     }
 }

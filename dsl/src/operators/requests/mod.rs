@@ -342,7 +342,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 fn add_topic(writer: &mut TopologyWriter, name: &str, parent: Arc<str>) -> Arc<str> {
     let (key, value) = (Arc::new(BytesSerde), Arc::new(ReplyStateSerde));
     // The name is not generated, so the builder's counter is not needed.
-    added_repartition::<Vec<u8>, ReplyState>(&mut Builder::default(), name, key, value)(parent, writer)
+    added_repartition::<Vec<u8>, ReplyState>(&mut Builder::default(), name, key, value, false)(parent, writer)
 }
 
 fn add_retries_topic(writer: &mut TopologyWriter, retries: &Arc<str>) -> Arc<str> {

@@ -152,6 +152,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             value_serde: None,
             sources: self.sources.clone(),
             repartition_required: true,
+            has_computed_keys: true,
         };
         keyed_input(
             &lists,

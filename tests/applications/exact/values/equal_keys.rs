@@ -85,6 +85,73 @@ fn source_keys_keep_their_bytes() {
     assert_eq!(signs, [(false, 1), (true, 1)]);
 }
 
+type Keyed = KStream<f64, i64>;
+
+/// Merges the source keys of `keyed` with the computed keys of `in`.
+fn mixed_keys(builder: &StreamsBuilder, is_source_first: bool) -> Keyed {
+    let (source, computed) = (builder.stream("keyed"), numbers(builder).map(|_, x| (*x, 0_i64)));
+    match is_source_first {
+        true => source.merge(&computed),
+        false => computed.merge(&source),
+    }
+}
+
+#[test]
+fn source_keys_keep_their_bytes_in_a_merge_with_computed_keys() {
+    type Step = fn(&StreamsBuilder, Keyed) -> Keyed;
+    let steps: [Step; 7] = [
+        |_, keys| keys,
+        |_, keys| keys.repartition(),
+        |b, keys| keys.join(&b.table::<f64, i64>("rows"), |_, row| *row),
+        |_, keys| keys.group_by_key().count().to_stream().filter_map_values(|n| *n),
+        |_, keys| keys.deduplicate(|_, _| None::<i64>, hours(1)),
+        |b, keys| keys.merge(&b.stream::<f64, i64>("more").select_key(|key, _| *key)),
+        |b, keys| {
+            keys.repartition()
+                .merge(&b.stream::<f64, i64>("more").select_key(|key, _| *key))
+        },
+    ];
+    for (number, step) in steps.into_iter().enumerate() {
+        for (is_source_first, merge_repartition_topics) in [(true, false), (false, false), (true, true), (false, true)]
+        {
+            let mut config = millstream::dsl::topology::TopologyConfig::default();
+            config.optimizations.merge_repartition_topics = merge_repartition_topics;
+            let builder = StreamsBuilder::exact_with_config(config);
+            step(&builder, mixed_keys(&builder, is_source_first)).to("out");
+            let topology = builder.build().unwrap();
+            let driver = driver_of(&topology);
+            let keys = [-0.0, NEGATIVE_NAN, 0.0, f64::NAN];
+            for key in keys.into_iter().filter(|_| topology.describe().contains("[rows]")) {
+                driver.pipe_at("rows", key, 7_i64, START).unwrap();
+            }
+            for topic in ["keyed", "in"] {
+                for key in [-0.0, NEGATIVE_NAN] {
+                    match topic {
+                        "keyed" => driver.pipe_at(topic, key, 0_i64, START).unwrap(),
+                        _ => driver.pipe_at(topic, "van".to_owned(), key, START).unwrap(),
+                    }
+                }
+            }
+            let output = driver.read::<f64, i64>("out").unwrap();
+            let bits = Vec::from_iter(output.iter().map(|(key, _)| key.to_bits()));
+            assert_eq!(bits, keys.map(f64::to_bits), "step {number}: {topology}");
+        }
+    }
+}
+
+#[test]
+fn a_merged_source_key_finds_the_row_with_its_bytes() {
+    let driver = driver(&|b| {
+        let computed = numbers(b).map(|_, x| (Cell { longitude: *x }, 0_i64));
+        let cells = b.stream::<Cell, i64>("keyed").merge(&computed);
+        cells.join(&b.table::<Cell, i64>("rows"), |_, row| *row).to("out");
+    });
+    for (topic, longitude, value) in [("rows", -0.0, 1_i64), ("rows", 0.0, 2), ("keyed", -0.0, 0)] {
+        driver.pipe_at(topic, Cell { longitude }, value, START).unwrap();
+    }
+    assert_eq!(results(&driver, &[-0.0]), [1, 2]);
+}
+
 #[test]
 fn distinct_values_and_rankings_have_one_zero() {
     let one_key = |b: &StreamsBuilder| numbers(b).group_by(|_, _| String::new());
