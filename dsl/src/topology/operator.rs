@@ -203,6 +203,8 @@ pub(crate) enum TopicKind {
     Input,
     /// Added so that an input can meet records derived from itself; see `direct_branches.rs`.
     DirectBranch,
+    /// Added only to order the sinks of one topic, none of which follows a key change; see `shared_outputs.rs`.
+    SharedOutput,
     /// The updates of a table, for its `group_by` or `top_n`.
     TableUpdates,
     /// Sent by the primary table of a foreign-key join.

@@ -111,7 +111,10 @@ pub(super) fn write_second_sink(builder: &Builder, sinks: &[&SharedOutput], writ
             }
         });
         writer.added_sources.push(reader.clone());
-        writer.add_reader(&reader, topic, TopicKind::Repartition, main.source.clone());
+        let kind = owner
+            .repartition
+            .map_or(TopicKind::SharedOutput, |_| TopicKind::Repartition);
+        writer.add_reader(&reader, topic, kind, main.source.clone());
         readers.push(reader);
     }
     if readers.len() > 1 {

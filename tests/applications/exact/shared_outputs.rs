@@ -131,7 +131,7 @@ fn a_dynamic_sink_that_can_overtake_another_sink_is_a_warning() {
     type Stream = KStream<String, i64>;
     /// Writes `out`, and returns the stream of a second sink.
     type Delay = fn(&StreamsBuilder, Stream) -> Stream;
-    let delays: [(&str, Delay); 3] = [
+    let delays: [(&str, Delay); 4] = [
         ("an async call", |_, input| {
             let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
             input.map_values_async(call, Async::named("call")).to("out");
@@ -139,6 +139,11 @@ fn a_dynamic_sink_that_can_overtake_another_sink_is_a_warning() {
         }),
         ("a topic that exact() adds", |_, input| {
             input.deduplicate(|_, n| *n, hours(1)).to("out");
+            input
+        }),
+        ("a topic that exact() adds", |_, input| {
+            input.deduplicate(|_, n| *n, hours(1)).filter(|_, _| false).to("out");
+            input.to("out");
             input
         }),
         ("a foreign-key join", |b, input| {

@@ -30,12 +30,12 @@ fn lanes_of(plan: &Plan<'_>, sources: impl IntoIterator<Item = usize>) -> Inputs
         .collect()
 }
 
-/// Returns the sources that a node would have without round trips and direct branches.
+/// Returns the sources that a node would have without the topics that `search.rs` adds.
 fn declared_sources(plan: &Plan<'_>, index: usize) -> BTreeSet<usize> {
     let declared = |source: &usize| {
         let senders = match plan.nodes[*source].topic_kind() {
             Some(TopicKind::Returns) => parents_in_task(plan.nodes, *source),
-            Some(TopicKind::DirectBranch) => parents(plan.nodes, *source),
+            Some(TopicKind::DirectBranch | TopicKind::SharedOutput) => parents(plan.nodes, *source),
             _ => return vec![*source],
         };
         senders.into_iter().flat_map(|n| declared_sources(plan, n)).collect()
