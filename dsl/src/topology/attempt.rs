@@ -5,12 +5,11 @@ use super::{BuildError, Builder, Topology, TopologyWriter, Violation, analysis::
 pub(crate) struct Attempt {
     pub(super) writer: TopologyWriter,
     pub(super) faults: Faults,
-    /// `None` if the graph is not the one that the user has defined.
-    checked: Option<Checked>,
+    checked: Checked,
 }
 
 impl Attempt {
-    pub(super) fn new(writer: TopologyWriter, checked: Option<Checked>) -> Self {
+    pub(super) fn new(writer: TopologyWriter, checked: Checked) -> Self {
         Self {
             faults: writer.faults(),
             writer,
@@ -30,9 +29,9 @@ impl Attempt {
         violations.extend(self.errors());
         // One call can need the same serde for a topic and for a store.
         violations.dedup();
-        match self.checked {
-            Some(checked) if violations.is_empty() => Ok(group::topology(self.writer, checked)),
-            _ => Err(BuildError { violations }),
+        match violations.is_empty() {
+            true => Ok(group::topology(self.writer, self.checked)),
+            false => Err(BuildError { violations }),
         }
     }
 }

@@ -123,13 +123,17 @@ fn write_all(
         Candidate::Output(sinks) => Some(sinks),
         Candidate::Branch(_) => None,
     }));
-    let mut written = vec![false; builder.nodes.len()];
+    // For each logical node that has been written, the name under which its children find it.
+    let mut written = vec![None; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes[id.0].priority, id);
     let mut queue = BTreeSet::from_iter(builder.nodes.first().map(|_| priority(Builder::ROOT)));
     while let Some((_, id)) = queue.pop_first() {
         let node = &builder.nodes[id.0];
-        let ready = node.parents.iter().all(|p| written.get(p.0).copied().unwrap_or(true));
-        if !ready || written[id.0] {
+        let ready = node
+            .parents
+            .iter()
+            .all(|p| written.get(p.0).is_none_or(Option::is_some));
+        if !ready || written[id.0].is_some() {
             continue;
         }
         if !node.removed {
@@ -138,7 +142,7 @@ fn write_all(
             let is_wanted =
                 || builder.event_time.exact || draft.is_some_and(|draft| can_repartition(draft, &node.name));
             let write = repartitioned.filter(|_| is_wanted()).unwrap_or(&node.write);
-            let parents = write_inputs(builder, id, topics, writer);
+            let parents = write_inputs(builder, (id, &written), topics, writer);
             let has_node = |output: &&&SharedOutput| output.sink == id || output.repartition == Some(id);
             match shared.iter().copied().flatten().find(has_node) {
                 Some(output) => output.write_first_sink(builder, id, &parents, writer),
@@ -146,7 +150,7 @@ fn write_all(
             }
             writer.site = None;
         }
-        written[id.0] = true;
+        written[id.0] = Some(writer.duplicate_nodes.resolve(&node.name));
         queue.extend(node.children.iter().map(|child| priority(*child)));
     }
     for sinks in shared {
@@ -157,21 +161,22 @@ fn write_all(
 /// Writes those of the `topics` that lead to a node, and returns the names of the node's parents.
 fn write_inputs(
     builder: &Builder,
-    id: GraphId,
+    (id, written): (GraphId, &[Option<Arc<str>>]),
     topics: &[&Candidate<'_>],
     writer: &mut TopologyWriter,
 ) -> Vec<Arc<str>> {
     let parents = builder.nodes[id.0].parents.iter().filter(|p| **p != Builder::ROOT);
     let input = |parent: &GraphId| {
-        let name = &builder.nodes[parent.0].name;
+        let name = written.get(parent.0)?.as_ref()?;
+        writer.duplicate_nodes.forget(name);
         let branch = topics.iter().find_map(|topic| match topic {
             Candidate::Branch(branch) if (branch.parent, branch.child) == (*parent, id) => Some(branch),
             _ => None,
         });
-        match branch {
+        Some(match branch {
             Some(branch) if writer.is_hashed(name) => (branch.topic)(name, writer),
             _ => name.clone(),
-        }
+        })
     };
-    parents.map(input).collect()
+    parents.filter_map(input).collect()
 }

@@ -121,6 +121,7 @@ impl Hazard {
 /// The numbers by which the attempts of an exact topology are compared. Only errors leave out accepted risks.
 #[derive(Clone, Copy)]
 pub(super) struct Faults {
+    /// One if there is any. A duplicate name recurs in the names of added topics, which must not decide against them.
     pub(super) violations: usize,
     /// The places where an input meets records derived from itself in an undefined order.
     pub(super) races: usize,
@@ -137,13 +138,14 @@ impl TopologyWriter {
         let is_other = |hazard: &&Hazard| !hazard.is_race && !hazard.is_tolerated();
         let errors = || self.open_hazards().filter(is_other);
         let output_errors = errors().filter_map(Hazard::unordered_sink).count();
+        let violations = self.violations.len().min(1);
         Faults {
-            violations: self.violations.len(),
+            violations,
             races: self.hazards.iter().filter(|hazard| hazard.is_race).count(),
             tolerated: self.hazards.iter().filter(|hazard| hazard.is_tolerated()).count(),
             other_hazards: self.hazards.iter().filter(is_other).count(),
             output_errors,
-            other_errors: self.violations.len() + errors().count() - output_errors,
+            other_errors: violations + errors().count() - output_errors,
         }
     }
 

@@ -47,7 +47,8 @@ impl TopologyWriter {
             [] => "no requests reach it: read the topic with builder.requests(..)",
             _ => "the requests of several topics reach it: call reply() for each topic before merging them",
         };
-        self.reject_part(reply, problem);
+        self.has_rejected_reply = true;
+        self.violation(reply, problem);
         None
     }
 
@@ -129,7 +130,7 @@ impl TopologyWriter {
     pub(super) fn check_requests(&mut self) {
         for source in self.requests.clone() {
             let path = self.path(&source.admit, &source.respond);
-            if path.is_empty() {
+            if path.is_empty() && !self.has_rejected_reply {
                 let problem = "its callers would never get a reply: end the stream with reply()";
                 self.violation(&source.admit, problem);
             }

@@ -26,6 +26,27 @@ pub(crate) struct Copartition {
     pub(crate) java_sources: Vec<Arc<str>>,
 }
 
+/// The substitute for the latest duplicate of each name. The rules then see the graph that the user has meant, and
+/// report its other errors.
+#[derive(Clone, Default)]
+pub(super) struct Duplicates(HashMap<Arc<str>, Arc<str>>);
+
+impl Duplicates {
+    fn add(&mut self, name: &Arc<str>, substitute: Arc<str>) -> Arc<str> {
+        self.0.insert(name.clone(), substitute.clone());
+        substitute
+    }
+
+    pub(super) fn resolve(&self, name: &Arc<str>) -> Arc<str> {
+        self.0.get(name).unwrap_or(name).clone()
+    }
+
+    /// Lets a name stand for its first holder again.
+    pub(super) fn forget(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct TopologyWriter {
     pub(crate) nodes: Nodes,
@@ -44,10 +65,9 @@ pub(crate) struct TopologyWriter {
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
     pub(crate) violations: Vec<Violation>,
-    /// Whether a violation has left out a node, an edge or a store.
-    pub(super) is_incomplete: bool,
-    /// Whether two stores have one name, so that the users of both are connected to the first.
-    pub(super) has_ambiguous_store: bool,
+    pub(super) has_rejected_reply: bool,
+    pub(super) duplicate_nodes: Duplicates,
+    pub(super) duplicate_stores: Duplicates,
     /// Where the user defined the logical node that is being written.
     pub(super) site: Option<CallSite>,
     /// Where the user defined each operator, store and source topic.
@@ -84,11 +104,11 @@ impl TopologyWriter {
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.record_violation(ViolationKind::Topology, name, message.into());
     }
-    /// Records a violation after which the graph is not the one that the user has defined.
+    /// Records that a name is taken, and returns a substitute.
     #[track_caller]
-    pub(super) fn reject_part(&mut self, name: &Arc<str>, message: impl Into<String>) {
-        self.is_incomplete = true;
+    fn reject_duplicate(&mut self, name: &Arc<str>, message: impl Into<String>) -> Arc<str> {
         self.violation(name, message);
+        format!("{name}.duplicate-{}", self.violations.len()).into()
     }
     /// Records an invalid option value.
     #[track_caller]
@@ -149,15 +169,26 @@ impl TopologyWriter {
     fn add_source_of_kind(
         &mut self,
         name: &Arc<str>,
-        (topics, kind): (SourceTopics, TopicKind),
+        (mut topics, kind): (SourceTopics, TopicKind),
         reset: Option<OffsetReset>,
         factory: Source,
     ) {
         for topic in topics.refs() {
-            self.check_not_yet_read(name, topic.name());
+            if let Some((reader, substitute)) = self.check_not_yet_read(name, topic.name())
+                && let SourceTopics::Internal(own) = &mut topics
+            {
+                // The sinks after the first reader are meant for this one.
+                own.name = substitute;
+                self.nodes.change_topics(|index, kind| match kind {
+                    NodeKind::Sink { target, .. } if index > reader && target.topic().as_ref() == Some(&topic) => {
+                        *target = SinkTarget::Internal(own.clone());
+                    }
+                    _ => {}
+                });
+            }
             self.record_site(topic.name());
         }
-        self.declared_sources.insert(name.clone(), factory.clone());
+        let declared = factory.clone();
         let kind = NodeKind::Source {
             topics,
             kind,
@@ -166,12 +197,20 @@ impl TopologyWriter {
             global: false,
         };
         self.add_node(name, kind, &[], Operator::map());
+        self.declared_sources
+            .insert(self.duplicate_nodes.resolve(name), declared);
     }
+    /// Returns the first reader of a topic if it has one, and a substitute for the topic.
     #[track_caller]
-    fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) {
-        if self.nodes.by_topic.get(topic).iter().any(|n| !self.nodes[*n].is_sink()) {
-            self.reject_part(name, format!("topic {topic} is already read by another source"));
-        }
+    fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) -> Option<(usize, Arc<str>)> {
+        let reader = *self
+            .nodes
+            .by_topic
+            .get(topic)
+            .iter()
+            .find(|n| !self.nodes[**n].is_sink())?;
+        let message = format!("topic {topic} is already read by another source");
+        Some((reader, self.reject_duplicate(name, message)))
     }
     /// Adds a processor as a child of `parents`.
     #[track_caller]
@@ -204,25 +243,27 @@ impl TopologyWriter {
     #[track_caller]
     fn add_node(&mut self, name: &Arc<str>, kind: NodeKind, parents: &[Arc<str>], operator: Operator) {
         let index = self.nodes.len();
-        if self.by_name.contains_key(name) {
-            self.reject_part(name, "there is already an operator of this name: give another one");
-            return;
-        }
         let mut parent_indices = Vec::with_capacity(parents.len());
         for parent in parents {
-            match self.by_name.get(parent).copied() {
+            match self.by_name.get(&self.duplicate_nodes.resolve(parent)).copied() {
                 Some(p) if parent_indices.contains(&p) => {}
                 Some(p) => {
                     parent_indices.push(p);
                     self.nodes[p].children.push(index);
                 }
-                None => self.reject_part(name, format!("there is no operator {parent} to take records from")),
+                None => self.violation(name, format!("there is no operator {parent} to take records from")),
             }
         }
-        self.record_site(name);
+        let mut name = name.clone();
+        if self.by_name.contains_key(&name) {
+            let substitute =
+                self.reject_duplicate(&name, "there is already an operator of this name: give another one");
+            name = self.duplicate_nodes.add(&name, substitute);
+        }
+        self.record_site(&name);
         self.by_name.insert(name.clone(), index);
         self.nodes.push(Node {
-            name: name.clone(),
+            name,
             kind,
             parents: parent_indices,
             children: vec![],
@@ -243,20 +284,19 @@ impl TopologyWriter {
             store.spec.logged_headers = LoggedHeaders::Never;
         }
         let name = store.spec.name.clone();
-        let known = self.all_stores().find(|s| s.spec.name == name);
-        match known {
-            Some(known) if !known.is_same_definition(&store) => {
-                self.has_ambiguous_store = true;
-                self.violation(&name, "there is already another store of this name");
+        let latest = self.duplicate_stores.resolve(&name);
+        let known = self.all_stores().find(|s| s.spec.name == latest);
+        // Stores without serdes look alike, but those of a duplicate operator are its own.
+        let is_own = || store.serdes.is_none() && processors.iter().any(|p| self.duplicate_nodes.resolve(p) != *p);
+        if !known.is_some_and(|known| known.is_same_definition(&store) && !is_own()) {
+            if known.is_some() {
+                let substitute = self.reject_duplicate(&name, "there is already another store of this name");
+                store.spec.name = self.duplicate_stores.add(&name, substitute);
+            } else if let Some(problem) = name_problem(&name) {
+                self.violation(&name, format!("store name: {problem}"));
             }
-            Some(_) => {}
-            None => {
-                if let Some(problem) = name_problem(&name) {
-                    self.violation(&name, format!("store name: {problem}"));
-                }
-                self.record_site(&name);
-                self.stores.push(store);
-            }
+            self.record_site(&store.spec.name);
+            self.stores.push(store);
         }
         for processor in processors {
             self.connect(processor, &name);
@@ -270,6 +310,10 @@ impl TopologyWriter {
     /// Lets a processor use a store; all processors of a store are one sub-topology.
     #[track_caller]
     pub(crate) fn connect(&mut self, processor: &Arc<str>, store: &Arc<str>) {
+        let (processor, store) = (
+            &self.duplicate_nodes.resolve(processor),
+            &self.duplicate_stores.resolve(store),
+        );
         if self.global_stores.iter().any(|s| s.spec.name == *store) {
             self.violation(
                 processor,
@@ -278,12 +322,12 @@ impl TopologyWriter {
             return;
         }
         if !self.stores.iter().any(|s| s.spec.name == *store) {
-            self.reject_part(processor, format!("there is no store {store}: add it first"));
+            self.violation(processor, format!("there is no store {store}: add it first"));
             return;
         }
         match self.by_name.get(processor) {
             Some(index) => self.nodes.connect(*index, store),
-            None => self.reject_part(processor, format!("there is no operator to connect store {store} to")),
+            None => self.violation(processor, format!("there is no operator to connect store {store} to")),
         }
     }
     /// Adds a global table: its source, its store and the processor that updates it.
@@ -296,10 +340,9 @@ impl TopologyWriter {
         processor: (&Arc<str>, Operator, Arc<dyn NodeFactory>),
     ) {
         self.apply_default_backend(&mut store);
-        let store_name = store.spec.name.clone();
         self.check_not_yet_read(source.0, topic);
-        if self.all_stores().any(|s| s.spec.name == store_name) {
-            self.reject_part(&store_name, "there is already a store of this name");
+        if self.all_stores().any(|s| s.spec.name == store.spec.name) {
+            store.spec.name = self.reject_duplicate(&store.spec.name, "there is already a store of this name");
         }
         let kind = NodeKind::Source {
             topics: SourceTopics::Names(vec![topic.clone()]),
@@ -310,8 +353,8 @@ impl TopologyWriter {
         };
         self.add_node(source.0, kind, &[], Operator::map());
         self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1, processor.2);
-        if let Some(index) = self.by_name.get(processor.0) {
-            self.nodes.connect(*index, &store_name);
+        if let Some(index) = self.by_name.get(&self.duplicate_nodes.resolve(processor.0)) {
+            self.nodes.connect(*index, &store.spec.name);
         }
         self.global_stores.push(StoreBuilder {
             source_changelog: Some(topic.clone()),
@@ -426,15 +469,9 @@ impl TopologyWriter {
     }
     /// Checks the rules. `has_rejected_calls` says whether sources may have been left out.
     pub(crate) fn finish(mut self, has_rejected_calls: bool) -> Attempt {
-        if self.is_incomplete {
-            // The rules would only report the consequences.
-            return Attempt::new(self, None);
-        }
-        // A duplicate among the stores that are added below does not prevent the rules.
-        let is_unambiguous = !self.has_ambiguous_store;
-        if is_unambiguous {
-            self.add_emitted_stores();
-        }
+        // From here on, names are those of the nodes and stores.
+        (self.duplicate_nodes, self.duplicate_stores) = Default::default();
+        self.add_emitted_stores();
         self.add_time_indexes();
         self.check_copartitions();
         self.check_requests();
@@ -447,8 +484,7 @@ impl TopologyWriter {
         if self.violations.is_empty() && !has_rejected_calls && self.nodes.iter().all(|n| n.topic_kind().is_none()) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");
         }
-        // The rules would report races between operators that only seem to share a store.
-        let checked = is_unambiguous.then(|| Checked::new(&mut self, flows));
+        let checked = Checked::new(&mut self, flows);
         Attempt::new(self, checked)
     }
 }

@@ -246,3 +246,60 @@ fn no_handler_skips_the_rejection_of_a_punctuation_or_a_wall_clock_timer() {
         s.process_keyed("alarm", |_: &mut i64, _, out| out.set_timer("t", At::WallClock(5_000)))
     });
 }
+
+type Numbers = KStream<String, i64>;
+/// Adds an operator with the given name.
+type NamedOperator = fn(&StreamsBuilder, Numbers, &str) -> Numbers;
+
+fn updates<K: 'static>(table: &KTable<K, i64>) -> Numbers {
+    table.to_stream().filter_map(|_, n| Some((n.as_ref()?.to_string(), 1)))
+}
+
+#[rustfmt::skip]
+const NAMED_OPERATORS: [NamedOperator; 13] = [
+    |_, s, name| s.filter_with(|_, _| true, name),
+    |_, s, name| s.repartition_with(Repartitioned::named(name)),
+    |_, s, name| s.deduplicate_with(|_, n| *n, hours(1), name),
+    |_, s, name| s.map_values_async(|call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) }, Async::named(name)),
+    |_, s, name| updates(&s.group_by_with(|_, n| *n, Grouped::named(name)).count_with(name)),
+    |_, s, name| updates(&s.group_by_key().windowed_by(TimeWindows::of(hours(1)).grace(hours(0))).count_with(name)),
+    |_, s, name| updates(&s.to_table().group_by(|_, n| (*n, *n)).count_with(name)),
+    |_, s, name| s.merge_with(&s.select_key(|_, n| n.to_string()).repartition(), name),
+    |b, s, name| s.join(&b.table_with::<String, i64>(name, name), |n, row| n + row),
+    |b, s, name| s.merge(&updates(&b.table::<String, i64>(name))),
+    |b, s, name| s.left_join_global(&b.versioned_global_table::<String, i64>(name, hours(1)), |key, _| key.clone(), |n, _| *n),
+    |b, s, name| {
+        let joined = s.to_table().join_on(&b.table_with::<String, i64>(name, name), i64::to_string, |n, row| n + row);
+        updates(&joined)
+    },
+    |_, s, name| {
+        let (sum, near) = (|_: &String, a: &i64, b: &i64| Ok::<_, BoxError>(a + b), JoinWindows::of(hours(1)).grace(hours(0)));
+        s.try_join_stream_with(&s.filter(|_, n| *n > 0), sum, near, StreamJoined::named(name))
+    },
+];
+
+#[test]
+fn a_duplicate_name_or_source_topic_neither_hides_errors_nor_causes_others() {
+    for (number, operator) in NAMED_OPERATORS.into_iter().enumerate() {
+        for is_chained in [false, true] {
+            let [unique, duplicate] = ["second", "first"].map(|name| {
+                let builder = StreamsBuilder::exact();
+                let first = operator(&builder, input(&builder), "first");
+                let between = if is_chained {
+                    first.repartition()
+                } else {
+                    builder.stream("other")
+                };
+                let last = operator(&builder, between, name).repartition();
+                last.to_table_with(Materialized::named("unlogged").logging(false));
+                first.repartition().to("out");
+                builder.stream::<i64, i64>("third").to("out");
+                builder.build().unwrap_err().violations
+            });
+            let is_duplicate = |message: &str| message.contains(" already ") || message.contains("which is taken");
+            let (duplicates, others): (Vec<_>, Vec<_>) = duplicate.into_iter().partition(|v| is_duplicate(&v.message));
+            assert!(!duplicates.is_empty(), "operator {number}");
+            assert_eq!((unique.len(), others), (2, unique.clone()), "operator {number}");
+        }
+    }
+}

@@ -65,8 +65,7 @@ impl Checked {
     pub(super) fn new(writer: &mut TopologyWriter, flows: Vec<flow::Flow>) -> Self {
         let groups = group::groups(writer);
         let time = TimeFlow::new(&writer.nodes, &writer.stores, &flows);
-        let (mut order, conflicts) = ordering::plan(writer, &groups, &time);
-        let lanes = order.lanes_by_node(&writer.nodes);
+        let (mut order, lanes, conflicts) = ordering::plan(writer, &groups, &time);
         own_updates::apply(writer, &mut order, &lanes);
         let checked = Self {
             groups,

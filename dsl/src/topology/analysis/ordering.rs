@@ -81,17 +81,6 @@ impl OrderPlan {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
     }
 
-    /// Returns the index of the lane of each node. Only a source can have one.
-    pub(super) fn lanes_by_node(&self, nodes: &Nodes) -> Vec<Option<usize>> {
-        let mut lanes = vec![None; nodes.len()];
-        for (index, lane) in self.lanes.iter().enumerate() {
-            for source in lane.topics.iter().flat_map(|topic| topic_readers(nodes, topic)) {
-                lanes[source] = Some(index);
-            }
-        }
-        lanes
-    }
-
     /// Returns the position of a topic in its lane.
     pub fn position_in_lane(&self, topic: &TopicRef) -> Option<usize> {
         self.lanes[self.lane_of(topic)?]
@@ -237,11 +226,16 @@ impl Source<'_> {
     }
 }
 
-/// Plans the lanes and writers, and returns each place where order cannot be guaranteed.
-pub(super) fn plan(writer: &TopologyWriter, groups: &[Vec<usize>], time: &TimeFlow) -> (OrderPlan, Vec<Conflict>) {
+/// Plans the lanes and writers. Also returns the lane of each source node, and each place where order cannot be guaranteed.
+pub(super) fn plan(
+    writer: &TopologyWriter,
+    groups: &[Vec<usize>],
+    time: &TimeFlow,
+) -> (OrderPlan, Vec<Option<usize>>, Vec<Conflict>) {
     let (nodes, mut plan, mut conflicts) = (&writer.nodes, OrderPlan::default(), Vec::new());
+    let mut lanes_by_node = vec![None; nodes.len()];
     if !writer.event_time.ordered {
-        return (plan, conflicts);
+        return (plan, lanes_by_node, conflicts);
     }
     plan.sort_bounds = writer.sort_bounds.clone();
     let sources = sources_to_order(writer, groups, time);
@@ -259,6 +253,7 @@ pub(super) fn plan(writer: &TopologyWriter, groups: &[Vec<usize>], time: &TimeFl
             });
             plan.lanes.len() - 1
         });
+        lanes_by_node[source.index] = Some(lane);
         plan.lanes[lane].topics.extend_from_slice(source.topics);
         let others =
             (0..sources.len()).filter(|n| sources[*n].subtopology == source.subtopology && labels[*n] != *label);
@@ -289,7 +284,7 @@ pub(super) fn plan(writer: &TopologyWriter, groups: &[Vec<usize>], time: &TimeFl
             lanes,
         }));
     }
-    (plan, conflicts)
+    (plan, lanes_by_node, conflicts)
 }
 
 /// Returns a sort key for each node. Ties between topics go by the order of declaration. A topic whose records are resumed

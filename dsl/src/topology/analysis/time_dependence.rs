@@ -5,7 +5,7 @@ use millstream_state::{StoreIndex, StoreKind};
 
 use crate::topology::{
     Subtopology, TopicRef, TopologyData,
-    node::{Node, NodeKind, dependents, descendants, is_internal, reachable, store_owner, timing},
+    node::{Node, dependents, descendants, is_internal, reachable, store_owner, timing, topic_readers},
     operator::Order,
 };
 
@@ -57,10 +57,7 @@ impl TopologyData {
     }
 
     fn source_node_of(&self, topic: &TopicRef) -> Option<usize> {
-        let same = |other: &TopicRef| other.name() == topic.name() && is_internal(other) == is_internal(topic);
-        self.nodes.iter().position(
-            |node| matches!(&node.kind, NodeKind::Source { topics, global: false, .. } if topics.refs().iter().any(same)),
-        )
+        topic_readers(&self.nodes, topic).find(|n| !self.nodes[*n].is_global_source())
     }
 }
 
