@@ -291,7 +291,7 @@ fn a_duplicate_name_or_source_topic_neither_hides_errors_nor_causes_others() {
                     builder.stream("other")
                 };
                 let last = operator(&builder, between, name).repartition();
-                last.to_table_with(Materialized::named("unlogged").logging(false));
+                drop(last.to_table_with(Materialized::named("unlogged").logging(false)));
                 first.repartition().to("out");
                 builder.stream::<i64, i64>("third").to("out");
                 builder.build().unwrap_err().violations
