@@ -134,11 +134,13 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
         plan: WindowPlan<K, A>,
         emission: Emission,
     ) -> Declared {
-        match self {
+        let is_count = fold.is_count;
+        let (operator, factory) = match self {
             Self::Time(TimeWindowKind::Aligned(windows)) => window_aggregate(windows.clone(), fold, plan, emission),
             Self::Time(TimeWindowKind::Sliding(windows)) => sliding_aggregate(*windows, value, fold, plan, emission),
             Self::Session(windows, merge) => session_aggregate(*windows, fold, merge.clone(), plan, emission),
-        }
+        };
+        (operator.folding(is_count), factory)
     }
 }
 

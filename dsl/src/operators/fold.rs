@@ -47,12 +47,14 @@ pub(crate) struct Fold<K, V, A> {
     pub(crate) apply: Function<K, V, A>,
     /// `None` for a reduction, which has no initial value.
     pub(crate) initial: Option<Initializer<A>>,
+    pub(crate) is_count: bool,
 }
 impl<K, V, A> Clone for Fold<K, V, A> {
     fn clone(&self) -> Self {
         Self {
             apply: self.apply.clone(),
             initial: self.initial.clone(),
+            is_count: self.is_count,
         }
     }
 }
@@ -83,6 +85,7 @@ impl<K: 'static, V: 'static> Fold<K, V, i64> {
         Self {
             apply: Arc::new(|_, _, old| Ok(FoldResult::Owned(old.unwrap_or(0).wrapping_add(1)))),
             initial: Some(Arc::new(|| 0)),
+            is_count: true,
         }
     }
 }
@@ -94,6 +97,7 @@ impl<K: 'static, V: 'static> Fold<K, V, V> {
                 Some(old) => f(old, value).map(Into::into).map_err(Into::into),
             }),
             initial: None,
+            is_count: false,
         }
     }
 }
@@ -107,6 +111,7 @@ impl<K: 'static, V: 'static> Fold<K, Option<V>, V> {
                 Some(old) => f(old, value.as_ref()).map(Into::into).map_err(Into::into),
             }),
             initial: None,
+            is_count: false,
         }
     }
 }
@@ -124,6 +129,7 @@ impl<K: 'static, V: 'static, A: 'static> Fold<K, V, A> {
                     .map_err(Into::into)
             }),
             initial: Some(initial),
+            is_count: false,
         }
     }
 }

@@ -35,6 +35,7 @@ pub(crate) fn stream_aggregate<K: 'static, V: 'static, A: 'static>(
     plan: RowsPlan<K, A>,
     send_old: bool,
 ) -> Declared {
+    let operator = Operator::aggregate().folding(fold.is_count);
     let factory = factory(move |scope| {
         let (rows, output) = plan.open(scope, send_old)?;
         if rows.store.is_cached() && rows.store.is_plain() {
@@ -49,7 +50,7 @@ pub(crate) fn stream_aggregate<K: 'static, V: 'static, A: 'static>(
             scratch: ScratchCell::default(),
         }))
     });
-    (Operator::aggregate(), factory)
+    (operator, factory)
 }
 
 impl<K, V, A: 'static> Receiver<K, V> for StreamAggregate<K, V, A> {

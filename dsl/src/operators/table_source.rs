@@ -290,7 +290,9 @@ impl StreamsBuilder {
             }
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
-            let operator = repartition.as_ref().map_or(Operator::map(), |_| Operator::to_table());
+            let operator = repartition
+                .as_ref()
+                .map_or(Operator::source_table(), |_| Operator::to_table());
             let rows = topic_rows(plan, state.send_old.get());
             writer.add_processor(name, std::slice::from_ref(&input), operator, rows);
             if stored {

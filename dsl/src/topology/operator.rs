@@ -62,6 +62,8 @@ pub(crate) enum Updates {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     Any,
+    /// Only among the records of one key, and only if a later row replaces an earlier one or the user's function is not commutative.
+    Key,
     Input,
 }
 
@@ -272,7 +274,8 @@ operators! {
     sink(h: History):                  Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      h,      Passes;
     dynamic_sink(h: History):          Results, Other,   Observed, Any,   Warn,      Unchanged, Rows,      h,      Passes;
     to_stream():                       Stream,  Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    to_table():                        Table,   Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    source_table():                    Results, Other,   Last,     Key,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    to_table():                        Table,   Other,   Last,     Key,   Warn,      Unchanged, Rows,      Takes,  Passes;
     aggregate():                       Results, Other,   Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
     // A group stays in the table when its last row has left.
     table_aggregate():                 Results, Other,   Observed, Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
@@ -307,6 +310,12 @@ operators! {
 }
 
 impl Operator {
+    /// Declares that an aggregation calls a function of the user, unless `is_count`.
+    pub(crate) fn folding(self, is_count: bool) -> Self {
+        let order = if is_count { self.order } else { Order::Key };
+        Self { order, ..self }
+    }
+
     /// Declares a sink of the user.
     pub(crate) fn output(target: &super::SinkTarget, takes_history: bool) -> Self {
         match target.topic() {

@@ -38,6 +38,11 @@ pub enum Risk {
     CustomPartitioner,
     /// Requests have the timestamps of their callers, because their topic lacks `message.timestamp.type=LogAppendTime`.
     CallerClock,
+    /// A table, `reduce` or `aggregate` gets the records of a key in the order of their partition, even if their timestamps
+    /// are in another. Accept it if that order is the right one for your tables, and your functions are commutative, as a sum is.
+    ///
+    /// It never causes a rejection. Unless it is accepted, records that are behind their partition are counted and logged.
+    ArrivalOrder,
 }
 
 impl Risk {

@@ -63,7 +63,8 @@ fn operators_that_depend_on_order_count_each_record_behind() {
 }
 
 #[test]
-fn copies_and_plain_aggregations_count_nothing() {
+fn copies_and_counts_count_nothing() {
+    assert_eq!(counted(&|b| drop(table(b, "in").to_stream().group_by_key().count())), 0);
     assert_eq!(counted(&|b| input(b).select_key(|_, n| *n).to("out")), 0);
     assert_eq!(counted(&|b| drop(input(b).group_by_key().count())), 0);
     let beside = |b: &StreamsBuilder| {
@@ -71,6 +72,71 @@ fn copies_and_plain_aggregations_count_nothing() {
         unconfirmed_payments(&b.stream::<String, i64>("other")).to("out");
     };
     assert_eq!(counted(&beside), 0);
+}
+
+/// Operators whose result for a key can depend on the order of its records.
+const BY_KEY: [fn(&StreamsBuilder); 10] = [
+    |b| drop(input(b).group_by_key().reduce(|_, last| *last)),
+    |b| drop(input(b).group_by(|_, n| *n).aggregate(|| 0, |_, n, all| 10 * all + n)),
+    |b| drop(input(b).group_by_key().windowed_by(patient()).reduce(|_, last| *last)),
+    |b| {
+        let sessions = SessionWindows::of(seconds(1)).grace(minutes(1));
+        drop(input(b).group_by_key().windowed_by(sessions).reduce(|_, last| *last));
+    },
+    |b| drop(input(b).to_table_with(Materialized::named("rows"))),
+    |b| drop(table(b, "in").map_values_opt_with(|_, n| Some(*n), Materialized::named("rows"))),
+    |b| drop(table(b, "in").join(&table(b, "other"), |n, _| *n)),
+    |b| drop(table(b, "other").left_join(&table(b, "in"), |n, _| *n)),
+    |b| drop(table(b, "in").join_on(&table(b, "other"), |n| Some(n.to_string()), |n, _| *n)),
+    |b| drop(table(b, "other").join_on(&table(b, "in"), |n| Some(n.to_string()), |n, _| *n)),
+];
+
+fn patient() -> TimeWindows {
+    TimeWindows::of(minutes(1)).grace(minutes(1))
+}
+
+fn table(builder: &StreamsBuilder, topic: &str) -> KTable<String, i64> {
+    builder.table::<String, i64>(topic)
+}
+
+#[test]
+fn tables_and_functions_of_aggregations_count_each_record_behind() {
+    assert_eq!(BY_KEY.map(|define| counted(&define)), [3; BY_KEY.len()]);
+    let versioned = |b: &StreamsBuilder, topic: &str| {
+        b.table_with::<String, i64>(topic, Materialized::named(topic).versioned(hours(1)))
+    };
+    assert_eq!(
+        counted(&|b| drop(versioned(b, "in").join(&versioned(b, "other"), |n, _| *n))),
+        0
+    );
+}
+
+#[test]
+fn accepting_the_arrival_order_excuses_only_tables_and_aggregations() {
+    let accepting = |define: &dyn Fn(&StreamsBuilder)| {
+        counted(&|b| {
+            b.accept(Risk::ArrivalOrder);
+            define(b);
+        })
+    };
+    assert_eq!(BY_KEY.map(|define| accepting(&define)), [0; BY_KEY.len()]);
+    let sums = |b: &StreamsBuilder| {
+        let windows = TimeWindows::of(seconds(1)).grace(seconds(3));
+        drop(input(b).group_by_key().windowed_by(windows).reduce(|sum, n| sum + n));
+    };
+    let join = |b: &StreamsBuilder| {
+        b.stream::<String, i64>("other")
+            .join(&table(b, "in"), |n, _| *n)
+            .to("out")
+    };
+    assert_eq!([accepting(&sums), accepting(&join)], [1, 3]);
+
+    let offers_risk = |define: &dyn Fn(&StreamsBuilder)| {
+        let lines = advice(capture_warnings(|| assert_eq!(counted(define), 3)));
+        assert!(lines.len() == 1 && lines[0].contains("millis(3500)"), "{lines:#?}");
+        lines[0].contains("builder.accept(Risk::ArrivalOrder)")
+    };
+    assert_eq!([offers_risk(&sums), offers_risk(&join)], [true, false]);
 }
 
 #[test]

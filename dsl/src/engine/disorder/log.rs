@@ -124,8 +124,9 @@ impl SourceDisorder {
     fn text(&self) -> String {
         let (need, ms) = (&*self.need, self.distance_ms());
         let (source, operator, (unit, value)) = (&need.source, &need.operator, rounded_up(ms));
+        let depends = if need.is_by_key { "may depend" } else { "depends" };
         let problem = format!(
-            "records of {source} are up to {ms} ms behind their partition, and {operator} depends on their order"
+            "records of {source} are up to {ms} ms behind their partition, and {operator} {depends} on their order"
         );
         if need.reads_requests {
             return format!(
@@ -136,8 +137,12 @@ impl SourceDisorder {
         if !need.is_ordered {
             text += ", with EventTime::ordered()";
         }
+        if need.is_by_key {
+            text += ", or add `builder.accept(Risk::ArrivalOrder);` if the last row of a key in its partition is the right one \
+                     for every table, and every function of `reduce` and `aggregate` is commutative";
+        }
         if ms > HOUR_MS {
-            text += "; results then wait that long, so first check for wrong timestamps, and make a table with old rows \
+            text += "; sorted results wait that long, so first check for wrong timestamps, and make a table with old rows \
                      versioned, or load it before the stream starts; if the table has a custom extractor, its tombstones \
                      need Consumed::tombstone_time";
         }

@@ -28,6 +28,8 @@ pub(crate) struct OrderNeed {
     pub(crate) operator: String,
     /// How far a record may be behind without changing a result.
     pub(crate) tolerance_ms: i64,
+    /// Whether that operator can depend only on the order within a key, which `Risk::ArrivalOrder` accepts.
+    pub(crate) is_by_key: bool,
     /// The argument of `Consumed::sort_within`. Records are sorted before they reach the source.
     pub(crate) sorted_within_ms: Option<i64>,
     /// Whether the source reads requests, which cannot be sorted.

@@ -6,9 +6,9 @@ use millstream_state::StoreKind;
 use crate::{
     engine::disorder::OrderNeed,
     topology::{
-        TopicKind, TopicRef, TopologyWriter,
+        Risk, TopicKind, TopicRef, TopologyWriter,
         node::{Node, children, dependents, reachable, store_owner, timing},
-        operator::{Order, Requests, Span},
+        operator::{Order, Output, Requests, Span, Updates},
     },
     window::whole_millis,
 };
@@ -37,7 +37,10 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
         let is_reached = |store: &str| store_owner(nodes, store).is_some_and(|owner| reached.contains(&owner));
         Some((tolerance_ms(writer, &nodes[*n], is_reached)?, *n))
     };
-    let (tolerance_ms, operator) = reached.iter().filter_map(tolerance).min()?;
+    let certain = reached.iter().filter_map(tolerance).min();
+    let by_key = reached.iter().find(|n| may_depend_on_order(writer, **n));
+    let by_key = by_key.filter(|_| certain.is_none_or(|(ms, _)| ms > 0));
+    let (tolerance_ms, operator) = by_key.map(|n| (0, *n)).or(certain)?;
     let topics = nodes[source].source_topics();
     let names = Vec::from_iter(topics.iter().map(|topic| format!("`{}`", topic.name())));
     let site = writer.sites.get(&nodes[source].name).copied().unwrap_or_default();
@@ -45,6 +48,7 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
         source: site.append_location(names.join(", ")),
         operator: writer.name_with_location(operator),
         tolerance_ms,
+        is_by_key: by_key.is_some(),
         sorted_within_ms: writer
             .sort_bounds
             .get(topics.first()?.name())
@@ -63,7 +67,30 @@ fn restores_order(node: &Node) -> bool {
     })
 }
 
-/// Returns `None` if no order changes the final results of the node. `is_reached` tells whether the source writes a store.
+/// Whether the node is a table or an aggregation of an exact topology, whose results can depend on the order within a key.
+fn may_depend_on_order(writer: &TopologyWriter, index: usize) -> bool {
+    let (nodes, node) = (&writer.nodes, &writer.nodes[index]);
+    if node.operator.order != Order::Key || !writer.event_time.exact || writer.accepted.contains(&Risk::ArrivalOrder) {
+        return false;
+    }
+    match writer.stores.iter().find(|store| node.uses(store)) {
+        // A versioned table puts its rows in order itself, but not the calls of a function.
+        Some(store) => {
+            !matches!(store.spec.kind, StoreKind::Versioned { .. }) || node.operator.updates == Updates::Every
+        }
+        // A table that is stored only after `to_stream`, or never, is no more than its records.
+        None => {
+            let next = |n: usize| match nodes[n].operator.output {
+                Output::Stream => Vec::new(),
+                _ => nodes[n].children.clone(),
+            };
+            reachable(index, next).iter().any(|n| nodes[*n].has_state())
+        }
+    }
+}
+
+/// Returns `None` if no order is known to change the final results of the node. `is_reached` tells whether the source
+/// writes a store.
 fn tolerance_ms(writer: &TopologyWriter, node: &Node, is_reached: impl Fn(&str) -> bool) -> Option<i64> {
     if node.stores.is_empty() || node.stores_replies() {
         return None;
@@ -71,7 +98,7 @@ fn tolerance_ms(writer: &TopologyWriter, node: &Node, is_reached: impl Fn(&str) 
     if let Some(timing) = timing(node) {
         return Some(timing.grace_ms);
     }
-    if node.operator.order == Order::Any {
+    if node.operator.order != Order::Input {
         return writer.has_deadlines(node).then_some(0);
     }
     // A join finds the row at a record's time in the history of a versioned table. Only the table's own rows must not be late.
