@@ -527,7 +527,7 @@ impl StreamsConfig {
 
     /// Keeps the admitted input in Kafka for this long, so that another version can [`follow`](Self::follow) this one.
     /// Tables keep their last row of each key beyond that, and `Duration::MAX` keeps everything. It needs
-    /// `StreamsBuilder::exact`, and at least one hour. Default: no journal.
+    /// `StreamsBuilder::exact`, at least one hour, and twice the bound of any `sort_within`. Default: no journal.
     ///
     /// A record keeps its key, value, headers and timestamp. Its retention counts from when any version first processed
     /// it. Brokers delete whole segments, up to a day later. Rejected requests and records without a valid time are

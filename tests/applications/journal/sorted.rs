@@ -66,3 +66,17 @@ async fn promotions_and_restarts_keep_the_order() {
     }
     assert_eq!([old, new].map(|app| app.metrics().records_out_of_order), [0, 0]);
 }
+
+#[tokio::test]
+async fn a_journal_must_keep_the_records_that_wait() {
+    let (site, hour_s) = (Site::new(1), 3_600);
+    let first = |retention| site.plain("v1").journal(retention);
+    let own = site.rejection(first(minutes(119)), gaps(hour_s)).await;
+    assert_says(&own, "give v1 a journal of at least 7200s");
+    assert!(site.cluster.topics().iter().all(|topic| !topic.starts_with("v1-")));
+
+    let _live = site.start(first(hours(2)), gaps(hour_s)).await;
+    let followed = site.rejection(site.second(), gaps(hour_s + 1)).await;
+    assert_says(&followed, "give v1 a journal of at least 7202s");
+    let _follower = site.start(site.second(), gaps(hour_s)).await;
+}

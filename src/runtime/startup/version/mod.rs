@@ -13,6 +13,7 @@ use topics::{describe, own_topics};
 
 use super::session::Session;
 use crate::{
+    clock::millis,
     dsl::engine::Topology,
     error::{Error, ErrorKind},
     runtime::{
@@ -99,6 +100,7 @@ pub(super) async fn inspect(
             entry.insert(own_origin(session, topology, &topic, has_run || config.move_state_from.is_some()).await?);
         }
     }
+    check_sort_bounds(topology, &service, (id, &version))?;
     if version.follows.is_some() {
         check_follower(&service, &version, connectors)?;
     }
@@ -129,6 +131,25 @@ fn journal_retention(session: &mut Session<'_>, topology: &Topology) -> AttemptR
         return Err(Error::new(ErrorKind::Configuration, message).into());
     }
     Ok(config.journal)
+}
+
+/// The records that a follower has yet to sort are only in the followed journal, so that needs the retention of a sorted source.
+fn check_sort_bounds(topology: &Topology, service: &Service, own: (&String, &Version)) -> Result<(), Error> {
+    let followed = (own.1.follows.as_ref()).and_then(|follows| service.versions.get_key_value(&follows.version));
+    let bounds = topology.order_plan().sort_bounds.iter();
+    let Some((topic, bound)) = bounds.max_by_key(|(_, bound)| **bound) else {
+        return Ok(());
+    };
+    let needed = bound.saturating_mul(2);
+    let mut journals = [own].into_iter().chain(followed);
+    let Some((id, _)) = journals.find(|(_, version)| version.program.retention_ms < millis(needed)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{topic}: records can be deleted from the journal of {id} while a follower holds them for sort_within({bound:?}); \
+         give {id} a journal of at least {needed:?}, or shorten the bound"
+    );
+    Err(Error::new(ErrorKind::Configuration, message))
 }
 
 fn check_follower(service: &Service, version: &Version, connectors: &ConnectorSetup) -> Result<(), Error> {
