@@ -193,6 +193,53 @@ async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a
     Ok(app.close(CloseOptions::default()).await?)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_back_test_and_the_service_agree_on_disordered_payments() -> Result<(), BoxError> {
+    let (cluster, folder) = (MemoryCluster::new(), tempfile::tempdir()?);
+    let (payments, decisions) = (folder.path().join("payments.csv"), folder.path().join("decisions.csv"));
+    let cut_over_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 3_600_000;
+    let header = "card,time,cents\n";
+    std::fs::write(&payments, format!("{header}eve,{},1\n", cut_over_ms - 1))?;
+    create_topics(&cluster)?;
+    let app = start(cluster.clone(), folder.path(), cut_over_ms, 100_000).await?;
+
+    // Terminals deliver the payments of six minutes in another order than they have recorded them.
+    let recorded_ms = |cents: i64| cut_over_ms + cents / 500 * 11 % 36 * 10_000;
+    let mut terminals = cluster.writer("payments", StringSerde, json::<Payment>())?;
+    for (card, cents) in ["ann", "bob", "cem"].into_iter().cycle().zip((1..=36).map(|n| 500 * n)) {
+        terminals.send_at(card.to_owned(), Payment { cents }, recorded_ms(cents))?;
+        terminals.flush()?;
+        // A file cannot tell the order of two payments with one time.
+        tokio::time::sleep(millis(2)).await;
+    }
+    app.until_caught_up(minutes(1)).await?;
+    let logged = cluster.read("decisions", StringSerde, json::<Decision>())?.into_iter();
+    let logged = logged.filter(|(card, _)| card != "eve");
+    let mut live = Vec::from_iter(logged.map(|(card, made)| format!("{card},{},{}", made.approved, made.cents_30d)));
+    live.sort();
+    assert_eq!(live.len(), 36);
+
+    let mut arrived = Vec::new();
+    (cluster.reader("payments", StringSerde, json::<Payment>(), StartOffset::Earliest)?)
+        .read_to_end(|record| arrived.push((record.key, record.timestamp_ms, record.value.cents)))?;
+    arrived.sort_by_key(|(.., cents)| recorded_ms(*cents));
+    let back_tested = |by_arrival: bool| -> Result<Vec<String>, BoxError> {
+        let rows = arrived.iter().map(|(card, arrived_ms, cents)| {
+            let time = if by_arrival { *arrived_ms } else { recorded_ms(*cents) };
+            format!("{card},{time},{cents}\n")
+        });
+        std::fs::write(&payments, header.to_owned() + &String::from_iter(rows))?;
+        back_test(&payments, &decisions)?;
+        let mut rows = Vec::from_iter(std::fs::read_to_string(&decisions)?.lines().skip(1).map(str::to_owned));
+        std::fs::remove_file(&decisions)?;
+        rows.sort();
+        Ok(rows)
+    };
+    assert_eq!(back_tested(true)?, live);
+    assert_ne!(back_tested(false)?, live, "the order of these payments matters");
+    Ok(app.close(CloseOptions::default()).await?)
+}
+
 fn card_testing() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::exact(); // the same alerts live and on a backlog
     let mut features = Rolling::<i64>::named("small-payments");
