@@ -1,5 +1,6 @@
 //! The web UI in Chromium, while one of three instances on real Kafka stalls and another becomes unreachable.
 mod browser;
+mod disorder;
 mod restoration;
 
 use std::{

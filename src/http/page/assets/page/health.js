@@ -139,13 +139,16 @@ export function showDisconnected(cause) {
   ]);
 }
 
+/** @param {string} text Messages put code between backticks. */
+const withCode = (text) => text.split(/`([^`]+)`/).map((part, n) => (n % 2 ? html("code", {}, part) : part));
+
 /** @type {(severity: string, verdict: string, summary: string, findings: Finding[]) => void} */
 function show(severity, verdict, summary, findings) {
   byId("health").className = `card ${severity}`;
   fill("verdict", verdict);
   fill("summary", summary);
   const items = findings.map(({ severity, title, cause }) =>
-    html("li", { class: severity }, html("b", {}, title), cause && `: ${cause}`),
+    html("li", { class: severity }, html("b", {}, title), ...(cause ? withCode(`: ${cause}`) : [])),
   );
   fill("findings", ...items);
 }
