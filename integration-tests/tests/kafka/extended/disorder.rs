@@ -112,8 +112,14 @@ fn check(events: &[Event], partitions: i32, is_live: bool) {
     let mut instances = [0, 1].map(|index| Some(spawn(&server, &name, dir.path(), index)));
     let (start, mut kills) = (Instant::now(), 0);
     let (first, last) = (events[0].0, events[events.len() - 1].0);
-    for event @ (arrival, ..) in events.iter().filter(|_| is_live) {
-        thread::sleep(Duration::from_millis(arrival.abs_diff(first)).saturating_sub(start.elapsed()));
+    let due = |n: usize| Duration::from_millis(events[n].0.abs_diff(first));
+    // A feeder that stalls for seconds makes records later than the bound, which is no fault of the application.
+    let mut feeder_lag = Duration::ZERO;
+    for (n, event @ (arrival, ..)) in events.iter().enumerate().filter(|_| is_live) {
+        thread::sleep(due(n).saturating_sub(start.elapsed()));
+        producer.poll(Duration::ZERO);
+        let unacknowledged = n.saturating_sub(producer.in_flight_count().unsigned_abs() as usize);
+        feeder_lag = feeder_lag.max(start.elapsed().saturating_sub(due(unacknowledged)));
         send(event);
         if (arrival - first) * 5 / (last - first + 1) > kills as i64 {
             instances[kills % 2] = None;
@@ -135,21 +141,16 @@ fn check(events: &[Event], partitions: i32, is_live: bool) {
         found.sort();
         expected.sort();
         let wrong = found.iter().zip(&expected).find(|(found, expected)| found != expected);
-        assert_eq!(
-            (wrong, found.len()),
-            (None, expected.len()),
-            "{topic}, {partitions} partitions"
-        );
-        println!(
-            "{topic}, {partitions} partitions, {kills} kills: {} results",
-            found.len()
-        );
+        let run = format!("{topic}, {partitions} partitions, {kills} kills, feeder up to {feeder_lag:.1?} behind");
+        assert_eq!((wrong, found.len()), (None, expected.len()), "{run}");
+        println!("{run}: {} results", found.len());
     }
 }
 
 #[test]
 fn disordered_events_give_the_results_of_sorted_ones() {
-    let events = &events();
+    // The shared broker would otherwise stop between the two rounds.
+    let (events, _server) = (&events(), KafkaServer::shared().unwrap());
     for is_live in [false, true] {
         thread::scope(|scope| {
             for partitions in [1, 3, 6] {
