@@ -277,12 +277,16 @@ impl<'a> Generator<'a> {
             None => &OPERATORS,
         };
         let ((name, add), nodes) = (self.pick(choices), self.plan.nodes.len());
-        let Some(last) = add(self, at).filter(|_| self.allows_cycles || !rules::has_cycle(&self.plan)) else {
+        let Some(last) = add(self, at).filter(|_| !self.has_forbidden_cycle()) else {
             self.plan.nodes.truncate(nodes);
             return None;
         };
         self.plan.nodes[last].name.get_or_insert(name);
         Some(last)
+    }
+
+    fn has_forbidden_cycle(&self) -> bool {
+        !self.allows_cycles && rules::has_cycle(&self.plan)
     }
 
     fn add(&mut self, op: Op, inputs: &[usize]) -> Option<usize> {

@@ -183,6 +183,10 @@ impl Generator<'_> {
         let left = self.one_in(2);
         let join = self.add_on_tables(Op::ForeignKey { left }, at)?;
         self.plan.nodes[join].name = Some("foreign-key join");
+        // Each attempt to continue would fail, and some would call this function again, without end.
+        if self.has_forbidden_cycle() {
+            return None;
+        }
         self.chain(join, 1)
     }
 
