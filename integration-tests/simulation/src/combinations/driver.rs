@@ -68,7 +68,12 @@ pub(super) fn run_until<E: Into<BoxError>>(
             Op::SourceTable { .. } => node.algebra.row(record.key, record.value),
             _ => Some(record.value),
         };
-        driver.pipe_at(&source_topic(record.source), record.key, value, origin + record.time)?;
+        driver.pipe_at(
+            &source_topic(record.source),
+            record.key,
+            value,
+            origin + plan.kafka_time(record),
+        )?;
     }
     end(&driver).map_err(Into::into)?;
     let written = |(_, topic, _): (_, String, _)| {

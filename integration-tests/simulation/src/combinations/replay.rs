@@ -85,8 +85,12 @@ pub(super) fn replay(plan: &Plan, threads: usize, round_rows: usize, evicts: boo
         let (node, topic) = (&plan.nodes[source], source_topic(source));
         let records = plan.input.iter().filter(|record| record.source == source);
         let records = records.map(|record| match node.op {
-            Op::SourceTable { .. } => (record.key, node.algebra.row(record.key, record.value), record.time),
-            _ => (record.key, Some(record.value), record.time),
+            Op::SourceTable { .. } => (
+                record.key,
+                node.algebra.row(record.key, record.value),
+                plan.kafka_time(record),
+            ),
+            _ => (record.key, Some(record.value), plan.kafka_time(record)),
         });
         let rows = Vec::from_iter(records).into_iter();
         let rows = rows.map(|(key, value, time)| Row::new(Some(key), value, ORIGIN + time));

@@ -321,10 +321,16 @@ fn shuffled_and_lagging_input_gives_the_results_of_the_sorted_input() {
         "fast clock",
         "long pauses",
         "records later than the bound",
+        "tombstone_time",
     ] {
         let outcome = format!("sorted: {outcome}");
         assert!(tally.outcomes.contains_key(&outcome), "{outcome}: {:?}", tally.outcomes);
     }
+}
+
+#[test]
+fn drawing_ends_if_a_foreign_key_join_closes_a_cycle() {
+    assert!(millstream_simulation::combinations::Combination::of(Mode::Sorted.first_seed() + 1_394).is_some());
 }
 
 #[test]

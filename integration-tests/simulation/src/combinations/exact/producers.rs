@@ -146,7 +146,7 @@ pub(in super::super) fn feed(
         _ => Some(record.value),
     };
     for ahead_ms in plan.future_copy_ms(record).into_iter().chain([0]) {
-        let timed = [(record.key, value, origin + record.time + ahead_ms)];
+        let timed = [(record.key, value, origin + plan.kafka_time(record) + ahead_ms)];
         simulator = simulator
             .timed_records(&topic, I64Serde, OptionSerde::new(I64Serde), timed)
             .in_partition(plan.source_partition(record))

@@ -14,7 +14,7 @@ use super::super::scenarios::{SeedRng, pick};
 use super::case::{Adjust, Arrival, Case};
 use super::exact::Exact;
 use super::model::{self, Results};
-use super::plan::{Defined, OUTPUT, Op, Plan, Tap};
+use super::plan::{Defined, Input, OUTPUT, Op, Plan, Tap};
 use super::warm_start::WarmStart;
 use super::{build, draw, versions};
 pub(super) use arrival::{feed, schedule};
@@ -121,10 +121,35 @@ impl Plan {
         self.sources().take_while(|n| *n < source).count()
     }
 
-    pub(super) fn with_sort_bound(&self, source: usize, topic: Consumed<i64, i64>) -> Consumed<i64, i64> {
+    /// Returns by how much the Kafka timestamps of a source are later than its event times, if it has an extractor.
+    fn kafka_delay_ms(&self, source: usize) -> Option<i64> {
+        let sorting = self.sorting.as_ref()?;
+        let mut draw = sorting.random(&[6, self.source_number(source) as i64]);
+        let delay_ms = pick(&mut draw, &[None, None, None, None, Some(-600_000), Some(30_000)]);
+        // The simulator selects the history by Kafka timestamp.
+        delay_ms.map(|ms| {
+            if matches!(sorting.scenario, Scenario::WarmStart { .. }) {
+                0
+            } else {
+                ms
+            }
+        })
+    }
+
+    /// Returns the Kafka timestamp of an input record, relative to the origin.
+    pub(super) fn kafka_time(&self, record: &Input) -> i64 {
+        record.time + self.kafka_delay_ms(record.source).unwrap_or(0)
+    }
+
+    pub(super) fn with_sorting_options(&self, source: usize, mut topic: Consumed<i64, i64>) -> Consumed<i64, i64> {
         let Some(sorting) = self.sorting.as_ref().filter(|_| self.nodes[source].inputs.is_empty()) else {
             return topic;
         };
+        if let Some(delay_ms) = self.kafka_delay_ms(source) {
+            topic = topic
+                .timestamps(TimestampExtractor::custom(move |row| row.timestamp - delay_ms))
+                .tombstone_time(move |tombstone| tombstone.timestamp - delay_ms);
+        }
         let number = self.source_number(source);
         let (bound_ms, other_ms) = (sorting.bounds_ms[number], sorting.other_bounds_ms[number]);
         match bound_ms > 0 || (other_ms > 0 && sorting.keeps_option) {
@@ -212,7 +237,7 @@ fn add_fast_clock(draw: &mut SeedRng, plan: &mut Plan, sorting: &mut Sorting, at
         return;
     }
     let place = |record| (plan.source_partition(record), record.source);
-    let precedes = |record: &super::plan::Input| record.time + sorting.delay_ms(plan, record) < fast.time;
+    let precedes = |record: &Input| record.time + sorting.delay_ms(plan, record) < fast.time;
     let stays = |record| place(record) != place(&fast) || precedes(record) || record.time == time;
     plan.input = plan.input.iter().filter(|record| stays(record)).copied().collect();
 }
@@ -305,9 +330,12 @@ pub(super) fn properties(plan: &Plan) -> Vec<String> {
         Scenario::Promotions => "promotions",
         Scenario::Plain | Scenario::WarmStart { .. } => "plain",
     };
+    let has_tombstone_time =
+        |n: usize| matches!(plan.nodes[n].op, Op::SourceTable { .. }) && plan.kafka_delay_ms(n).is_some();
     let all = [
         (true, scenario),
         (sorting.bounds_ms.contains(&0), "a source without a bound"),
+        (plan.sources().any(has_tombstone_time), "tombstone_time"),
         (arrival::count_behind(plan, |_| 0) > 0, "a partition out of order"),
         (
             arrival::longest_lag_ms(plan) > 2 * sorting.max_delay_ms,
