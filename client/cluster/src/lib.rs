@@ -223,6 +223,16 @@ pub trait Cluster: Send + Sync {
         let _ = group_id;
         self.consumer(config, waker)
     }
+    /// Like `consumer_of`, for a consumer that reads only a few records of each partition.
+    #[doc(hidden)]
+    fn sampler_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        self.consumer_of(group_id, config, waker)
+    }
+    /// Creates a consumer that knows [`Consumer::first_gap`], if the ordinary ones do not and the cluster has another kind.
+    #[doc(hidden)]
+    fn gap_finder(&self, _config: &ConsumerConfig, _waker: Arc<dyn Waker>) -> Result<Option<Box<dyn Consumer>>> {
+        Ok(None)
+    }
     /// Creates a producer. Call `poll_init_transactions` on a transactional one before use.
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>>;
     /// Creates a client for a group's heartbeats and offsets.
@@ -261,6 +271,12 @@ impl<C: Cluster + ?Sized> Cluster for Arc<C> {
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         (**self).consumer_of(group_id, config, waker)
     }
+    fn sampler_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        (**self).sampler_of(group_id, config, waker)
+    }
+    fn gap_finder(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Option<Box<dyn Consumer>>> {
+        (**self).gap_finder(config, waker)
+    }
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
         (**self).producer(config, waker)
     }
@@ -291,6 +307,11 @@ pub trait RecordBatch {
     }
     /// Lends the record at `index`, which must be below `len()`.
     fn get(&self, index: usize) -> RawRecord<'_>;
+    /// Returns whether the broker has set the timestamp of any record (`LogAppendTime`). Default: false.
+    #[doc(hidden)]
+    fn has_append_time(&self) -> bool {
+        false
+    }
 }
 /// The result of [`Consumer::fetch`].
 pub enum Fetched {
@@ -371,11 +392,11 @@ pub trait Consumer: Send {
         None
     }
     /// Returns the first offset since the last `assign` or `seek` at which compaction has removed a record. It is known
-    /// before any later record is returned. A consumer that cannot tell returns 0, which is the default.
+    /// before any later record is returned. A consumer that cannot tell returns -1, which is the default.
     #[doc(hidden)]
     fn first_gap(&self, partition: &TopicPartition) -> Option<i64> {
         let _ = partition;
-        Some(0)
+        Some(-1)
     }
     /// Returns the leader epoch of the batch just below `position`. Returns `None` unless the consumer has read or
     /// validated that batch since the last `assign` or `seek` of the partition.

@@ -91,6 +91,11 @@ impl Stopwatch {
         self.start.elapsed().saturating_sub(self.throttled())
     }
 
+    /// Like [`throttled`](Self::throttled), but includes the part of the last delay that has not passed yet.
+    pub fn imposed(&self) -> Duration {
+        self.throttling.lock().total.saturating_sub(self.throttled_before)
+    }
+
     /// Returns the length of the delays since the start, for a caller with its own clock.
     pub fn throttled(&self) -> Duration {
         let total = self.throttling.total(Instant::now());

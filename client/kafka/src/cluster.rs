@@ -301,6 +301,21 @@ impl Cluster for KafkaCluster {
         }
     }
 
+    #[cfg(feature = "rdkafka")]
+    fn sampler_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        match &self.records {
+            RecordClient::Rdkafka(librdkafka) => librdkafka.for_samples().consumer(group_id, config, &self.wire, waker),
+            RecordClient::Native { .. } => self.consumer(config, waker),
+        }
+    }
+
+    /// librdkafka skips transaction markers silently, so they look like gaps.
+    #[cfg(feature = "rdkafka")]
+    fn gap_finder(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Option<Box<dyn Consumer>>> {
+        let native = || NativeConsumer::new(self.wire.shared.clone(), config, consumer::Settings::default(), waker);
+        Ok(matches!(self.records, RecordClient::Rdkafka(_)).then(|| Box::new(native()) as _))
+    }
+
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
         match &self.records {
             #[cfg(feature = "rdkafka")]

@@ -16,6 +16,7 @@ pub(crate) struct Batch {
     headers: Vec<StoredHeaders>,
     max_timestamp: i64,
     has_null_key: bool,
+    has_append_time: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +58,7 @@ impl Batch {
             headers: Vec::new(),
             max_timestamp: i64::MIN,
             has_null_key: false,
+            has_append_time: false,
         }
     }
 
@@ -134,7 +136,10 @@ impl Batch {
 
     /// Copies the records that `keep` selects, preserving their relative offsets.
     pub(crate) fn retain(&self, keep: impl Fn(usize) -> bool) -> Batch {
-        let mut kept = Batch::default();
+        let mut kept = Batch {
+            has_append_time: self.has_append_time,
+            ..Batch::default()
+        };
         for (index, location) in self.locations.iter().enumerate().filter(|(i, _)| keep(*i)) {
             let mut copy = *location;
             copy.start = kept.bytes.len() as u32;
@@ -152,13 +157,13 @@ impl Batch {
         kept
     }
 
-    /// Returns a copy whose records all have this timestamp.
+    /// Returns a copy whose records all have this timestamp of the broker.
     pub(crate) fn with_timestamp(&self, timestamp: i64) -> Batch {
         let mut copy = self.retain(|_| true);
         copy.locations
             .iter_mut()
             .for_each(|location| location.timestamp = timestamp);
-        copy.max_timestamp = timestamp;
+        (copy.max_timestamp, copy.has_append_time) = (timestamp, true);
         copy
     }
 
@@ -265,6 +270,10 @@ impl FetchedBatch {
 }
 
 impl RecordBatch for FetchedBatch {
+    fn has_append_time(&self) -> bool {
+        self.slices.iter().any(|slice| slice.batch.has_append_time)
+    }
+
     fn len(&self) -> usize {
         self.len
     }

@@ -30,7 +30,7 @@ pub fn consumer_reports_log_offsets_and_topic_id(cluster: &dyn Cluster, names: &
     drain(&mut *consumer, &partition)?;
     assert_eq!(consumer.end(&partition), Some(3));
     assert!(
-        matches!(consumer.first_gap(&partition), None | Some(0)),
+        matches!(consumer.first_gap(&partition), None | Some(-1)),
         "deleted records leave no gap"
     );
     assert_eq!(with_retries("bounds", || consumer.bounds(&partition))?, Some((1, 3)));
@@ -41,6 +41,40 @@ pub fn consumer_reports_log_offsets_and_topic_id(cluster: &dyn Cluster, names: &
     let error = fetch_until_error(&mut *consumer, &partition)?;
     assert_eq!(error.code, ClusterError::OFFSET_OUT_OF_RANGE, "{error}");
     assert_eq!(consumer.truncated_at(&partition), None);
+    Ok(())
+}
+
+/// A batch says whether the broker has set its timestamps, and some consumer can tell a transaction marker from a gap.
+pub fn consumer_reports_append_time_and_no_gap_at_a_marker(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    let config = ConsumerConfig::new("behaviour", Isolation::ReadCommitted);
+    let waker = Arc::new(WakeCounter::default());
+    for kind in ["CreateTime", "LogAppendTime"] {
+        let partition = names.partition(kind, 0);
+        let settings = [("message.timestamp.type", kind)];
+        create_topics_with(cluster, &[TopicInfo::new(&names.topic(kind), 1, -1, &settings)])?;
+        let mut producer = transactional(cluster, &names.transactional_id(kind), LIMIT)?;
+        producer.begin_transaction()?;
+        send(&mut *producer, &partition, "k", "a")?;
+        let group = GroupIdentity::non_member(&names.group());
+        poll_until_done("commit", || producer.poll_commit(&[], &group))?;
+        let mut sampler = cluster.sampler_of(&names.group(), &config, waker.clone())?;
+        sampler.assign_range(&partition, 0..1)?;
+        let has_append_time = eventually("a record", || {
+            sampler.serve()?;
+            Ok(match sampler.fetch(&partition, 10)? {
+                Fetched::Records(records) => Some(records.has_append_time()),
+                _ => None,
+            })
+        })?;
+        assert_eq!(has_append_time, kind == "LogAppendTime");
+
+        produce(cluster, &partition, &["b"])?;
+        let finder = cluster.gap_finder(&config, waker.clone())?;
+        let mut finder = finder.map_or_else(|| consumer(cluster, Isolation::ReadCommitted), Ok)?;
+        finder.assign(&partition, StartOffset::Earliest)?;
+        drain(&mut *finder, &partition)?;
+        assert_eq!(finder.first_gap(&partition), None);
+    }
     Ok(())
 }
 

@@ -99,6 +99,7 @@ scenarios![
     admin::members_and_their_endpoints_are_listed,
     admin::a_classic_member_gets_the_leaders_assignment,
     logs::consumer_reports_log_offsets_and_topic_id,
+    logs::consumer_reports_append_time_and_no_gap_at_a_marker,
     logs::a_recreated_topic_is_not_continued_at_the_old_position,
     logs::a_position_is_validated_by_its_leader_epoch,
     logs::rejected_record_is_identified,

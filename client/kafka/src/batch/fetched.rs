@@ -282,6 +282,7 @@ pub(crate) struct Records {
     base_offset: i64,
     locations: Vec<RecordLocation>,
     headers: Vec<RecordHeaders>,
+    has_append_time: bool,
 }
 
 impl Records {
@@ -291,6 +292,7 @@ impl Records {
             base_offset: open.header.base_offset,
             locations: Vec::with_capacity(max.min(open.remaining)),
             headers: Vec::new(),
+            has_append_time: false,
         }
     }
 
@@ -312,6 +314,7 @@ impl Records {
         };
         let before = header.base_offset - self.base_offset;
         let append_time = header.append_time();
+        self.has_append_time |= append_time.is_some();
         let buffer = open.buffer.get(..open.end).unwrap_or_default();
         while open.remaining > 0 && self.locations.len() < max {
             let (parsed, next) =
@@ -362,6 +365,10 @@ impl Records {
 }
 
 impl RecordBatch for Records {
+    fn has_append_time(&self) -> bool {
+        self.has_append_time
+    }
+
     fn len(&self) -> usize {
         self.locations.len()
     }

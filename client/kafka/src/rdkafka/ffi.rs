@@ -630,6 +630,13 @@ impl Message {
         unsafe { sys::rd_kafka_message_leader_epoch(self.0.as_ptr()) }
     }
 
+    fn has_append_time(&self) -> bool {
+        let mut kind = sys::rd_kafka_timestamp_type_t::RD_KAFKA_TIMESTAMP_NOT_AVAILABLE;
+        // SAFETY: the message is live until dropped, and librdkafka writes one of the three types that the enum has.
+        unsafe { sys::rd_kafka_message_timestamp(self.0.as_ptr(), &mut kind) };
+        kind == sys::rd_kafka_timestamp_type_t::RD_KAFKA_TIMESTAMP_LOG_APPEND_TIME
+    }
+
     pub(super) fn error(&self) -> RawError {
         // SAFETY: the message is live; the text belongs to it or is static.
         let message = unsafe { text(sys::rd_kafka_message_errstr(self.0.as_ptr())) };
@@ -707,6 +714,10 @@ pub(super) struct Batch {
 }
 
 impl millstream_cluster::RecordBatch for Batch {
+    fn has_append_time(&self) -> bool {
+        self.messages.iter().any(Message::has_append_time)
+    }
+
     fn len(&self) -> usize {
         self.messages.len()
     }

@@ -35,6 +35,13 @@ impl Librdkafka {
         })
     }
 
+    pub(crate) fn for_samples(&self) -> Self {
+        Self {
+            bootstrap: self.bootstrap.clone(),
+            properties: self.properties.for_samples(),
+        }
+    }
+
     pub(crate) fn consumer(
         &self,
         group: &str,

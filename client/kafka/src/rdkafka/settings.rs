@@ -24,6 +24,13 @@ impl Properties {
         Ok(Self(properties.to_vec()))
     }
 
+    /// Adds defaults with which a consumer prefetches little. librdkafka raises the fetch size for a larger batch.
+    pub(super) fn for_samples(&self) -> Self {
+        let mut properties = owned(&[("fetch.message.max.bytes", "32768"), ("queued.min.messages", "200")]);
+        properties.extend_from_slice(&self.0);
+        Self(properties)
+    }
+
     fn apply(&self, prefix: &str, other_prefix: &str, settings: &mut Vec<(String, String)>) {
         let common = self
             .0
