@@ -7,7 +7,7 @@ use std::{
 
 pub(crate) use millstream_core::clock::{Now, before, millis};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Throttling};
 
 /// The system's monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]
@@ -42,4 +42,19 @@ pub(crate) fn unthrottled<F: Fn() -> Now>(cluster: &dyn Cluster, clock: F) -> im
             ..now
         }
     }
+}
+
+/// Returns whether a wait ends within `timeout`, without the time for which quotas delay the clients.
+pub(crate) async fn ends_in_time(throttling: &Throttling, timeout: Duration, wait: impl Future) -> bool {
+    let (stopwatch, mut wait) = (throttling.stopwatch(), std::pin::pin!(wait));
+    let (mut excluded, mut left) = (Duration::ZERO, timeout);
+    while tokio::time::timeout(left, &mut wait).await.is_err() {
+        // Wait again for as long as quotas have delayed the last wait.
+        left = stopwatch.throttled().saturating_sub(excluded);
+        if left.is_zero() {
+            return false;
+        }
+        excluded += left;
+    }
+    true
 }

@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use crate::{
     MetricsHandle,
     client::Progress,
-    clock::Clock,
+    clock::{Clock, ends_in_time},
+    cluster::{Stopwatch, Throttling},
     config::StreamsConfig,
     connect::status::Role,
     dsl::{store::Queryable, topology::Topology, window::Windowed},
@@ -218,13 +219,15 @@ impl StreamsHandle {
 
     fn catching_up(&self, timeout: Duration) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let start = Instant::now();
+            let (start, mut waited) = (Instant::now(), Duration::ZERO);
             while self.0.get().is_none() {
                 if start.elapsed() > timeout {
                     return Err(Error::new(ErrorKind::Timeout, format!("not started after {timeout:?}")));
                 }
                 tokio::time::sleep(LAG_CHECK_INTERVAL).await;
+                waited = start.elapsed();
             }
+            let (start, timeout) = (&self.throttling()?.stopwatch(), timeout.saturating_sub(waited));
             self.until_connectors_caught_up(Role::Source, start, timeout).await?;
             // A topology with ordered repartition may still have timers or windows to fire when the lag is zero. Wait for
             // those that are due by `target`, the highest input timestamp when the lag is first zero. It is not
@@ -243,8 +246,7 @@ impl StreamsHandle {
                     return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
                 }
                 if start.elapsed() > timeout {
-                    let (cluster, _) = self.running()?.progress.application();
-                    return Err(not_caught_up(left, timeout, &cluster.throttling().hint()));
+                    return Err(not_caught_up(left, timeout, &self.throttling()?.hint()));
                 }
                 self.running()?.controls.request_commit();
                 tokio::time::sleep(LAG_CHECK_INTERVAL).await;
@@ -252,10 +254,14 @@ impl StreamsHandle {
         })
     }
 
+    pub(crate) fn throttling(&self) -> Result<Throttling> {
+        Ok(self.running()?.progress.application().0.throttling())
+    }
+
     /// Retries while a coordinator or a leader moves, until a wait with this start and timeout is over.
     pub(crate) async fn read_progress<T: Send + 'static>(
         &self,
-        (start, timeout): (Instant, Duration),
+        (start, timeout): (&Stopwatch, Duration),
         read: impl FnOnce(&Progress) -> Result<T> + Clone + Send + 'static,
     ) -> Result<T> {
         loop {
@@ -279,7 +285,7 @@ impl StreamsHandle {
 
     /// Waits until all sources have copied the current messages of their external systems to Kafka, or until all sinks
     /// have published the current records of their topics. `role` selects which.
-    async fn until_connectors_caught_up(&self, role: Role, start: Instant, timeout: Duration) -> Result<()> {
+    async fn until_connectors_caught_up(&self, role: Role, start: &Stopwatch, timeout: Duration) -> Result<()> {
         let running = self.running()?;
         let (connectors, statuses) = (running.connectors.clone(), running.metrics.registry.connectors.clone());
         if role == Role::Source && connectors.sources.is_empty() || role == Role::Sink && connectors.sinks.is_empty() {
@@ -317,7 +323,7 @@ impl StreamsHandle {
 
     /// Waits until `read_committed` consumers can read the results. Brokers acknowledge a commit before they have
     /// written the transaction marker to every partition.
-    async fn until_output_is_visible(&self, wait: (Instant, Duration)) -> Result<()> {
+    async fn until_output_is_visible(&self, wait: (&Stopwatch, Duration)) -> Result<()> {
         let results = Arc::new(self.read_progress(wait, Progress::output_end_offsets).await?);
         let start = Instant::now();
         // The end offsets may include uncommitted results of newer records, which need another commit.
@@ -348,10 +354,10 @@ impl StreamsHandle {
     async fn wait_for(&self, is_reached: impl Fn() -> bool, timeout: Duration) -> Result<()> {
         let state = &self.running()?.state;
         let done = |s: &StateMachine| is_reached() || s.state() == State::PendingError || s.state().is_final();
-        let waited = tokio::time::timeout(timeout, state.wait_until(done)).await;
+        let waited = ends_in_time(&self.throttling()?, timeout, state.wait_until(done)).await;
         let what = match (waited, state.error()) {
             (_, Some(error)) => return Err(error),
-            (Ok(()), None) => return Ok(()),
+            (true, None) => return Ok(()),
             _ if state.state() == State::Running && state.awaits_history() => "the history is not processed",
             _ => "not running",
         };

@@ -23,8 +23,14 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 pub use shared::{stall::Stall, state_machine::State};
 pub use startup::DeploymentPlan;
 
+use crate::cluster::ErrorClass;
+
 /// The default timeout of a blocking admin request.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+fn is_transient(class: ErrorClass) -> bool {
+    matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
+}
 
 /// Hashes a value. The result can differ between Rust releases, so only this process may compare it.
 fn hash(value: impl Hash) -> u64 {

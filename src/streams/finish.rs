@@ -1,7 +1,7 @@
 //! Ends a bounded run. Windows close stage by stage, because the results of one stage are input to the next. An
 //! operator's *stage* is the number of topics between it and the application's input.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 
@@ -39,7 +39,7 @@ impl KafkaStreams {
 
     fn finishing(&self, timeout: Duration) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (start, running) = (Instant::now(), self.handle.running()?);
+            let (start, running) = (&self.handle.throttling()?.stopwatch(), self.handle.running()?);
             let finishing = Finishing(&running.controls);
             finishing.0.set_finishing(true);
             let mut before = None;

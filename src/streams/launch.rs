@@ -189,17 +189,9 @@ impl KafkaStreams {
         // stalled load.
         self.state.wait_until(|s| s.are_globals_ready() || has_ended(s)).await;
         let has_joined_or_ended = |s: &StateMachine| s.all_joined() || has_ended(s);
-        let (stopwatch, mut excluded, mut left) = (self.throttling.stopwatch(), Duration::ZERO, self.join_timeout);
-        while !left.is_zero() {
-            let joined = self.state.wait_until(has_joined_or_ended);
-            if tokio::time::timeout(left, joined).await.is_ok() {
-                return true;
-            }
-            // Wait again for as long as quotas have delayed the last wait.
-            left = stopwatch.throttled().saturating_sub(excluded);
-            excluded += left;
-        }
-        has_joined_or_ended(&self.state)
+        let joined = self.state.wait_until(has_joined_or_ended);
+        crate::clock::ends_in_time(&self.throttling, self.join_timeout, joined).await
+            || has_joined_or_ended(&self.state)
     }
 
     /// Returns the instance, or closes it if its start has failed. `in_time` is the result of `wait_until_joined`.

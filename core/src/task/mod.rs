@@ -25,7 +25,7 @@ mod running;
 mod test_batch;
 mod time;
 
-pub use committed::{LoggedStore, Succession};
+pub use committed::{LoggedStore, ManifestMark, Succession, Witnesses};
 pub use failure::{at_record, with_store};
 pub use format::{
     CommittedInput, CommittedMetadata, Lineage, LogId, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,

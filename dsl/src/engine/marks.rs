@@ -27,6 +27,10 @@ pub(crate) enum Mark {
     /// Used after state has moved to more partitions. One mark per store has the old partition count. One mark per
     /// store and old partition has the old task's [emit position](super::inherited).
     InheritedPosition,
+    /// Identifies the manifest under which the task has last run, in case retention deletes that.
+    Manifest,
+    /// Several per changelog whose retention is unknown: an offset, and until when a record below it is needed.
+    Witness,
 }
 
 impl Mark {
@@ -38,9 +42,11 @@ impl Mark {
         Self::BackfillProgress,
         Self::MergedFor,
         Self::InheritedPosition,
+        Self::Manifest,
+        Self::Witness,
     ];
 
-    pub(crate) fn prefix(self) -> &'static str {
+    pub(crate) const fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
             Self::Gap => "#G",
@@ -49,6 +55,8 @@ impl Mark {
             Self::BackfillProgress => "#F",
             Self::MergedFor => "#M",
             Self::InheritedPosition => "#E",
+            Self::Manifest => "#T",
+            Self::Witness => "#W",
         }
     }
 
@@ -128,6 +136,30 @@ impl Marks {
             .entry(operator.to_owned())
             .or_insert_with(|| Rc::new(Cell::new(-1)))
             .clone()
+    }
+
+    /// The name of the mark that identifies a manifest.
+    pub const MANIFEST: &str = Mark::Manifest.prefix();
+
+    /// Returns the name of a mark that proves a loss of changelog records.
+    pub fn witness(id: &str) -> String {
+        Mark::Witness.name(id)
+    }
+
+    /// Removes the witnesses that are not among `names`.
+    pub fn retain_witnesses<'a>(&self, names: impl Iterator<Item = &'a String>) {
+        let mut all = self.take(Mark::Witness);
+        (self.values.borrow_mut()).extend(names.filter_map(|name| all.remove_entry(name)));
+    }
+
+    /// Returns the value of the mark with this full name.
+    pub fn value(&self, name: &str) -> Option<i64> {
+        self.values.borrow().get(name).copied()
+    }
+
+    /// Sets the value of the mark with this full name.
+    pub fn insert(&self, name: &str, value: i64) {
+        self.values.borrow_mut().insert(name.to_owned(), value);
     }
 
     /// Whether the offset metadata entry `name` reports skipped input to the tasks downstream.

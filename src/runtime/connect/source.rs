@@ -208,7 +208,8 @@ impl SourceWorker {
         };
         positions.poll_with(&*b.cluster, cx.admin.as_mut(), Isolation::ReadUncommitted, visit)?;
         if let (None, Some((partition, retained))) = (&positions.last, &positions.retained) {
-            b.completeness.check_read(cx.admin.as_mut(), (partition, retained), 0)?;
+            b.completeness
+                .check_read(cx.admin.as_mut(), (partition, retained), 0, &[])?;
         }
         let last = positions
             .last

@@ -334,10 +334,7 @@ impl GroupLeader {
     fn create_internal_topics(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
         let b = &self.blueprint;
         let mut wanted = Topic::of_topology(&b.topology, &b.description, &b.config.application_id);
-        wanted.retain_mut(|topic| {
-            let found = missing.iter().find(|info| info.name == *topic.name());
-            found.map(|info| topic.info.partitions = info.partitions).is_some()
-        });
+        wanted.retain_mut(|topic| topic.take_partitions(missing));
         let created = topics::create(self.admin.as_mut(), &wanted);
         let names = || {
             let names: Vec<&str> = missing.iter().map(|topic| topic.name.as_str()).collect();

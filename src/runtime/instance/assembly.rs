@@ -297,6 +297,8 @@ impl StreamThreadFactory {
             sources: b.sources.clone(),
             role: b.role.clone(),
             completeness: b.completeness.clone(),
+            manifest_mark: b.manifest_mark,
+            throttling: b.cluster.throttling(),
             key_routes: KeyRoutes::new(&b.topology, &b.config.application_id),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
@@ -305,18 +307,15 @@ impl StreamThreadFactory {
     /// Returns a function that reads a topic's `max.message.bytes`. The request blocks the stream thread briefly, as
     /// the lookup of a sink topic's partition count does. It is needed only for large records.
     fn limit_lookup(&self) -> LimitLookup {
-        const TIMEOUT: Duration = Duration::from_secs(2);
         let (cluster, client_id) = (self.blueprint.cluster.clone(), format!("{}-admin", self.name));
-        let mut admin = None;
+        let (completeness, mut admin) = (self.blueprint.completeness.clone(), None);
         Box::new(move |topic| {
             if admin.is_none() {
                 admin = cluster.admin(&client_id).ok();
             }
-            let found = admin
-                .as_mut()?
-                .topic_setting(&[topic.to_owned()], "max.message.bytes", TIMEOUT);
+            let found = completeness.record_limit(admin.as_deref_mut()?, topic);
             let found = found.inspect_err(|error| tracing::debug!(topic, %error, "could not read max.message.bytes"));
-            found.ok()?.pop()??.parse().ok()
+            found.ok()??.try_into().ok()
         })
     }
 

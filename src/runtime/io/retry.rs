@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub(in crate::runtime) use crate::runtime::is_transient;
 use crate::{
     cluster::{
         ClusterError, ErrorClass,
@@ -93,10 +94,6 @@ pub(in crate::runtime) fn retry_if_missing(error: ClusterError) -> Failure {
 
 pub(in crate::runtime) fn pending(what: &str) -> Failure {
     Failure::Pending(Error::new(ErrorKind::BrokerUnavailable, what))
-}
-
-pub(in crate::runtime) fn is_transient(class: ErrorClass) -> bool {
-    matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
 }
 
 /// Converts a client error. An unknown topic is retriable, because its creation may still be in progress.

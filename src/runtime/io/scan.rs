@@ -3,21 +3,25 @@
 use std::{ops::Range, sync::Arc, time::Duration};
 
 use super::{
-    retry::{AttemptResult, Failure, retry_if_missing},
+    retry::{AttemptResult, Failure, pending, retry_if_missing},
+    steps::{Timer, poll_to_completion},
     wake::{Park, ThreadWaker},
 };
 use crate::{
     cluster::{
-        Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, RecordBatch, Throttling, TopicPartition,
-        Waker,
+        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, OffsetToCommit, RecordBatch,
+        Throttling, TopicPartition, Waker,
     },
     dsl::engine::RawRecord,
     error::{Error, ErrorKind},
+    runtime::{REQUEST_TIMEOUT, topics::Completeness},
 };
 
 const BATCH_RECORDS: usize = 1_000;
 /// Limits the work of one `poll`, so that start-up can be cancelled between calls.
 const BATCHES_PER_STEP: usize = 100;
+/// A scan of no longer ranges should prefetch little.
+const SAMPLE_OFFSETS: i64 = 1_000;
 const BLOCKING_BATCH_RECORDS: usize = 500;
 /// The longest wait between polls, in case the consumer misses a wake-up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -92,7 +96,11 @@ impl Scan {
     ) -> AttemptResult<Self> {
         let unread = || ranges.iter().filter(|(_, range)| !range.is_empty());
         let config = ConsumerConfig::new(format!("{application_id}-start"), isolation);
-        let open = || cluster.consumer_of(application_id, &config, Arc::new(ThreadWaker::default()));
+        let waker = Arc::new(ThreadWaker::default());
+        let open = || match unread().all(|(_, range)| range.end - range.start <= SAMPLE_OFFSETS) {
+            true => cluster.sampler_of(application_id, &config, waker),
+            false => cluster.consumer_of(application_id, &config, waker),
+        };
         let mut consumer = unread().next().is_some().then(open).transpose()?;
         if let Some(consumer) = &mut consumer {
             for (partition, range) in unread() {
@@ -145,6 +153,36 @@ impl Scan {
         }
         Ok(Some(ScanBatch { index, ..batch }))
     }
+}
+
+/// Fails unless a partition has all records that a scan from its start needs. One that is compacted too early is read for that.
+pub(in crate::runtime) async fn require_whole(
+    (timer, cluster, admin): (&Timer, &dyn Cluster, &mut dyn Admin),
+    (application_id, completeness): (&str, &Completeness),
+    (partition, retained): (&TopicPartition, &Range<i64>),
+    committed: &[OffsetToCommit],
+) -> AttemptResult {
+    completeness.check_read(admin, (partition, retained), 0, committed)?;
+    if retained.is_empty() || completeness.check_gap(admin, partition, -1).is_ok() {
+        return Ok(());
+    }
+    let config = ConsumerConfig::new(format!("{application_id}-start"), Isolation::ReadUncommitted);
+    let (waker, mut unread) = (Arc::new(ThreadWaker::default()), retained.clone());
+    let finder = cluster.gap_finder(&config, waker.clone())?;
+    let mut consumer = finder.map_or_else(|| cluster.consumer_of(application_id, &config, waker), Ok)?;
+    consumer.assign_range(partition, unread.clone())?;
+    let find_gap = || {
+        consumer.serve().map_err(retry_if_missing)?;
+        let batch = ScanBatch::fetch(consumer.as_mut(), partition, &mut unread, BATCH_RECORDS);
+        let batch = batch.map_err(retry_if_missing)?;
+        batch.ok_or_else(|| pending(&format!("{} cannot be read to its end", partition.topic)))?;
+        match consumer.first_gap(partition) {
+            None if !unread.is_empty() => Err(Failure::Unfinished(Duration::ZERO)),
+            gap => Ok(gap),
+        }
+    };
+    let gap = poll_to_completion(timer, 2 * REQUEST_TIMEOUT, find_gap).await?;
+    Ok(gap.map_or(Ok(()), |gap| completeness.check_gap(admin, partition, gap))?)
 }
 
 /// Reads ranges on the calling thread. Its consumer can be reused for further ranges.

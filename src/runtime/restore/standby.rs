@@ -332,7 +332,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
     parts.check_standby_logs(&mut database, &changelogs, now.wall_ms)?;
     parts.wipe_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
     let staleness = Staleness::new(&changelogs, requested_ms);
-    let replica = parts.restore(name, database, changelogs, &tables, Purpose::StandBy)?;
+    let replica = parts.restore(name, database, changelogs, (&tables, &committed), Purpose::StandBy)?;
     Ok((replica, staleness))
 }
 

@@ -1,15 +1,17 @@
-//! Polls the committed offsets for standby tasks. A table that is restored from its source topic must not pass them.
+//! Polls the committed offsets for standby tasks. A table that is restored from its source topic must not pass them,
+//! and they can show that a changelog has lost records.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     clock::Now,
     cluster::{
-        Cluster, ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId,
+        ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId,
         TopicPartition, Waker,
     },
     dsl::engine::Topology,
     log_throttle,
+    runtime::shared::blueprint::Blueprint,
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -22,22 +24,20 @@ enum Poll {
 }
 
 pub(crate) struct StandbyOffsets {
-    connect: Box<dyn Fn() -> Result<Box<dyn GroupClient>, ClusterError> + Send>,
+    b: Arc<Blueprint>,
+    client_id: String,
+    waker: Arc<dyn Waker>,
     /// The client is created on first use, because most applications never need it.
     client: Option<Box<dyn GroupClient>>,
     polls: BTreeMap<TaskId, Poll>,
 }
 
 impl StandbyOffsets {
-    pub(in crate::runtime) fn new(
-        cluster: Arc<dyn Cluster>,
-        client_id: &str,
-        group_id: String,
-        waker: Arc<dyn Waker>,
-    ) -> Self {
-        let client_id = format!("{client_id}-standby-offsets");
+    pub(in crate::runtime) fn new(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> Self {
         Self {
-            connect: Box::new(move || cluster.group(&client_id, &group_id, waker.clone())),
+            b: b.clone(),
+            client_id: format!("{client_id}-standby-offsets"),
+            waker,
             client: None,
             polls: BTreeMap::new(),
         }
@@ -49,7 +49,7 @@ impl StandbyOffsets {
     }
 
     /// Once a response has arrived, returns the committed offsets of the tables' source topics and the wall-clock time
-    /// of the request. Returns an empty list immediately if the task has no such table.
+    /// of the request. Returns an empty list immediately if the task needs none.
     pub(in crate::runtime) fn poll(
         &mut self,
         topology: &Topology,
@@ -70,7 +70,7 @@ impl StandbyOffsets {
         let mut offsets = None;
         let next = match self.polls.remove(&task).unwrap_or(Poll::DueAt(now)) {
             Poll::DueAt(due) if due <= now => {
-                let partitions = table_partitions(topology, task);
+                let partitions = self.partitions(topology, task);
                 if partitions.is_empty() {
                     return Some((Vec::new(), now_ms));
                 }
@@ -92,7 +92,8 @@ impl StandbyOffsets {
     }
 
     fn send(&mut self, partitions: Vec<TopicPartition>) -> Result<RequestId, ClusterError> {
-        let client = self.client.take().map_or_else(&self.connect, Ok)?;
+        let connect = || (self.b.cluster).group(&self.client_id, &self.b.config.application_id, self.waker.clone());
+        let client = self.client.take().map_or_else(connect, Ok)?;
         // Without `require_stable`, the offsets may be behind the state of a task that was just active here.
         let request = GroupRequest::FetchOffsets {
             identity: None,
@@ -101,16 +102,20 @@ impl StandbyOffsets {
         };
         Ok(self.client.insert(client).send(request))
     }
-}
 
-fn table_partitions(topology: &Topology, task: TaskId) -> Vec<TopicPartition> {
-    let subtopology = topology.subtopologies().iter().filter(|s| s.id == task.subtopology);
-    let topics = subtopology
-        .flat_map(|s| &s.stores)
-        .filter_map(|store| topology.source_table_topic(&store.spec.name));
-    topics
-        .map(|topic| TopicPartition::new(topic.clone(), task.partition))
-        .collect()
+    fn partitions(&self, topology: &Topology, task: TaskId) -> Vec<TopicPartition> {
+        let subtopology = topology.subtopologies().iter().filter(|s| s.id == task.subtopology);
+        let partition = |topic: Arc<str>| TopicPartition::new(topic, task.partition);
+        if self.b.completeness.needs_offsets() {
+            let inputs = subtopology.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
+            return Vec::from_iter(
+                inputs.map(|topic| partition(topic.full_name(&self.b.config.application_id).into())),
+            );
+        }
+        let stores = subtopology.flat_map(|s| &s.stores);
+        let topics = stores.filter_map(|store| topology.source_table_topic(&store.spec.name));
+        topics.cloned().map(partition).collect()
+    }
 }
 
 fn log(error: &ClusterError) {

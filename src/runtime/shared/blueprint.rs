@@ -17,9 +17,12 @@ use crate::{
     error::{Error, Result},
     hosting::{owners::PartitionOwners, views::Views},
     metrics::counters::Metrics,
-    runtime::{io::manifests::UnrecordedManifest, topics::Completeness},
+    runtime::{
+        io::manifests::UnrecordedManifest,
+        topics::{CheckedConsumer, Completeness},
+    },
     state::StateEngine,
-    task::{KnownCounts, Output},
+    task::{KnownCounts, ManifestMark, Output},
 };
 
 /// Called with the error that stopped a stream thread.
@@ -39,6 +42,7 @@ pub(crate) struct Blueprint {
     /// See `Manifest::whole_since`.
     pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) completeness: Arc<Completeness>,
+    pub(crate) manifest_mark: Option<ManifestMark>,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) engine: StateEngine,
@@ -89,9 +93,10 @@ impl Blueprint {
         &self,
         config: &ConsumerConfig,
         waker: Arc<dyn Waker>,
-    ) -> Result<Box<dyn Consumer>> {
-        let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
+    ) -> Result<Box<CheckedConsumer>> {
+        let application = (&self.cluster, &*self.config.application_id);
+        let mut consumer = CheckedConsumer::new(application, config, waker, &self.completeness)?;
         consumer.report_failures_to(self.metrics.registry.read_failures.clone());
-        Ok((self.completeness).check_gaps_of(consumer, &*self.cluster, &config.client_id)?)
+        Ok(Box::new(consumer))
     }
 }

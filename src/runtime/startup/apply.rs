@@ -3,7 +3,7 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 
 use super::{
     history::WarmStart,
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     cluster::{
-        self, Admin, Cluster, GroupDescription, Isolation, OffsetToCommit,
+        Admin, Cluster, GroupDescription, Isolation, OffsetToCommit,
         codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
     },
     dsl::topology::manifest::Exposure,
@@ -25,7 +25,7 @@ use crate::{
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},
         },
         shared::topology::backup_group,
-        topics::{self, Topic, rejects_settings},
+        topics::{self, Kind, Topic, rejects_settings},
     },
     task::MovePhase,
 };
@@ -63,22 +63,23 @@ pub(super) async fn apply(
         }
         match action {
             Action::CreateTopics(topics) => recorded.unrepaired.extend(create_topics(session.admin, topics)?),
-            Action::RepairTopics { topics, .. } => recorded.unrepaired.extend(topics::repair(session.admin, topics)?),
+            Action::RepairTopics { found, .. } => recorded.unrepaired.extend(topics::repair(session.admin, found)?),
             Action::CreateConnectorTopics => {
                 let created = timer.repeat(|now| connectors.create_topics(session.admin, now));
                 created.await.map_err(Failure::Fatal)?;
             }
             Action::ConfigureGroup(settings) => configure_group(session, settings)?,
-            Action::ConfigureTopic {
-                topic,
-                setting,
-                only_raises,
-            } => match configure_topic(session.admin, topic, setting, *only_raises) {
-                Err(error) if error.is_unknown_topic() || !is_transient(error.class) => {
-                    tracing::warn!(topic, ?setting, %error, "could not change the settings of an internal topic; change them with kafka-configs");
+            Action::ConfigureTopic { topic, setting } => {
+                match session
+                    .admin
+                    .set_topic_configs(topic, from_ref(setting), REQUEST_TIMEOUT)
+                {
+                    Err(error) if error.is_unknown_topic() || !is_transient(error.class) => {
+                        tracing::warn!(topic, ?setting, %error, "could not change the settings of an internal topic; change them with kafka-configs");
+                    }
+                    outcome => outcome?,
                 }
-                outcome => outcome?,
-            },
+            }
             Action::RecreateGroup { found, .. } => delete_group(session, found)?,
             Action::RestoreOffsets => restore_offsets(session)?,
             Action::CommitStartOffset(topic) => commit_start_offset(session, topic)?,
@@ -100,6 +101,13 @@ pub(super) async fn apply(
         // The simulator can crash the instance only at a pause.
         timer.pause(Duration::ZERO).await;
     }
+    for exposure in &mut recorded.unrepaired {
+        exposure.begins_ms = plan
+            .found
+            .iter()
+            .find(|found| found.continues_as(exposure))
+            .and_then(|found| found.begins_ms);
+    }
     Ok(recorded)
 }
 
@@ -112,10 +120,11 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
     }
 }
 
-/// The group tries again and reports most failures, but a broker that creates a topic makes no concession to a policy.
+/// For its own topics, the group tries again and reports most failures, but a broker that creates a topic makes no concession to a policy.
 fn create_topics(admin: &mut dyn Admin, topics: &[Topic]) -> AttemptResult<Vec<Exposure>> {
+    let are_the_groups = (topics.iter()).all(|topic| matches!(topic.kind, Kind::Changelog | Kind::Repartition));
     match topics::create(admin, topics) {
-        Err(error) if !rejects_settings(&error) && error.code != THROTTLING_QUOTA_EXCEEDED => {
+        Err(error) if are_the_groups && !rejects_settings(&error) && error.code != THROTTLING_QUOTA_EXCEEDED => {
             tracing::debug!(%error, "could not create the internal topics before joining the group");
             Ok(Vec::new())
         }
@@ -136,28 +145,6 @@ fn configure_group(session: &mut Session<'_>, configs: &[(String, String)]) -> A
         }
         outcome => Ok(outcome?),
     }
-}
-
-fn configure_topic(
-    admin: &mut dyn Admin,
-    topic: &str,
-    setting: &(String, String),
-    only_raises: bool,
-) -> cluster::Result<()> {
-    if only_raises {
-        // A negative value is unlimited.
-        let ms = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
-        let current = admin.topic_setting(&[topic.to_owned()], &setting.0, REQUEST_TIMEOUT)?;
-        if current.iter().flatten().any(|current| ms(current) > ms(&setting.1)) {
-            tracing::warn!(
-                topic,
-                ?setting,
-                "the changelog keeps its longer retention, because tasks may still need its rows; lower it with kafka-configs after the deployment"
-            );
-            return Ok(());
-        }
-    }
-    admin.set_topic_configs(topic, std::slice::from_ref(setting), REQUEST_TIMEOUT)
 }
 
 fn delete_group(session: &mut Session<'_>, found: &GroupDescription) -> AttemptResult {

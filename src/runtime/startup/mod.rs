@@ -107,6 +107,7 @@ impl Startup {
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             completeness: Arc::new(self.completeness(timer, &plan, recorded.unrepaired, version.as_ref())),
+            manifest_mark: plan.manifest_mark,
             state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),
             config,
             // Kafka Streams must be able to continue from the offsets of an unordered topology.
@@ -144,7 +145,8 @@ impl Startup {
     ) -> Completeness {
         let (clock, began, began_ms) = (self.clock.clone(), self.clock.now(), timer.now().wall_ms);
         let (mut topics, mut exposures) = (plan.topics.clone(), unrepaired);
-        topics.retain(|topic| !plan.reconfigured.contains(topic.name()));
+        // A broker may still report a setting that has been repaired in time.
+        exposures.extend(plan.found.iter().filter(|found| found.begins_ms.is_some()).cloned());
         exposures.extend(plan.exposures.iter().map(|exposure| Exposure {
             ended_ms: exposure.ended_ms.or(Some(began_ms)),
             ..exposure.clone()
@@ -154,7 +156,7 @@ impl Startup {
             exposures.extend_from_slice(&followed.exposures);
         }
         let wall_ms = move || began_ms + millis(clock.now().saturating_sub(began));
-        Completeness::new(&self.config, topics, exposures, wall_ms)
+        Completeness::new(&self.config, topics, exposures, wall_ms).with_settings(plan.settings.clone())
     }
 
     /// Returns what `run` would do, and writes nothing.

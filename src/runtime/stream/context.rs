@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use crate::{
-    cluster::Waker,
+    cluster::{Throttling, Waker},
     config::StreamsConfig,
     dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
     hosting::views::Views,
@@ -17,7 +17,7 @@ use crate::{
         topics::Completeness,
     },
     state::{GlobalReader, StateEngine},
-    task::Output,
+    task::{ManifestMark, Output},
 };
 
 /// The maximum number of records that a task processes in one batch.
@@ -32,6 +32,8 @@ pub(crate) struct ThreadContext {
     pub(crate) compact_offsets: bool,
     pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) completeness: Arc<Completeness>,
+    pub(crate) manifest_mark: Option<ManifestMark>,
+    pub(crate) throttling: Throttling,
     pub(crate) engine: StateEngine,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) state: Arc<StateMachine>,

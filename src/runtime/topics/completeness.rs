@@ -3,17 +3,20 @@
 //! A harmful setting alone is no reason, and neither is a missing record: a changelog of windows loses its old ones, and that of
 //! a versioned store is compacted. A read is refused if it meets both. The manifest remembers a setting that has been
 //! repaired, for as long as the records that it may have removed are needed.
+//!
+//! Some reads prove a harmful setting by themselves: the broker's timestamps, a gap in a repartition or history topic, and
+//! a log that starts after one of its task's [`Witnesses`].
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     slice::from_ref,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::{Kind, Settings, Topic, effect, kinds::RETENTION_BYTES, read};
+use super::{Kind, Settings, SettingsByTopic, Topic, effect, kinds::RETENTION_BYTES, read, settings::record_limit};
 use crate::{
-    cluster::{Admin, TopicPartition},
+    cluster::{self, Admin, OffsetToCommit, RecordBatch, TopicPartition},
     config::{StreamsConfig, TopologyChanges},
     dsl::{
         engine::repeats,
@@ -21,23 +24,27 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     runtime::REQUEST_TIMEOUT,
+    task::{CommittedMetadata, Witnesses, order::is_marker},
 };
 
-/// How long settings that have been read are used.
+/// How long settings that have been read are used to explain missing records.
 const MAX_AGE_MS: i64 = 60_000;
-/// A generous average size of a record. A partition with fewer offsets than its size limit allows for was never full.
-const RECORD_BYTES: i64 = 64 << 10;
 const ADVICE: &str = "use an instance that still has the local state, or rebuild the state; see docs/internal-topics.md. \
     topology_changes(TopologyChanges::Always) accepts the loss for one deployment";
 
 pub(crate) struct Completeness {
     topics: BTreeMap<String, Topic>,
-    /// What start-up has found on the topics and in the manifests.
-    exposures: Vec<Exposure>,
     accepts_loss: bool,
     wall_ms: Box<dyn Fn() -> i64 + Send + Sync>,
-    /// The settings of each topic that has missed records, and when they were read. They can change at any time.
-    settings: Mutex<BTreeMap<String, (i64, Option<Settings>)>>,
+    began_ms: i64,
+    known: Mutex<Known>,
+}
+
+struct Known {
+    /// What the manifests have recorded, and what has been found on the topics since.
+    exposures: Vec<Exposure>,
+    /// The settings of each topic, and when they were read. They can change at any time.
+    settings: BTreeMap<String, (i64, Option<Settings>)>,
 }
 
 impl Completeness {
@@ -49,47 +56,111 @@ impl Completeness {
     ) -> Self {
         Self {
             topics: topics.into_iter().map(|topic| (topic.name().clone(), topic)).collect(),
-            exposures: exposures.into_iter().collect(),
             accepts_loss: config.topology_changes == TopologyChanges::Always,
+            began_ms: wall_ms(),
             wall_ms: Box::new(wall_ms),
-            settings: Mutex::default(),
+            known: Mutex::new(Known {
+                exposures: exposures.into_iter().collect(),
+                settings: BTreeMap::new(),
+            }),
         }
     }
 
+    /// Adds the settings that start-up has read. It may have repaired them since, so they count as outdated.
+    pub(in crate::runtime) fn with_settings(self, found: SettingsByTopic) -> Self {
+        let outdated = |(name, settings)| (name, (self.began_ms - MAX_AGE_MS, settings));
+        self.known().settings.extend(found.into_iter().map(outdated));
+        self
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn covers(&self, topic: &str) -> bool {
+        self.topics.contains_key(topic)
+    }
+
+    /// Reads the settings of all topics again, and warns of each that has become harmful.
+    pub(in crate::runtime) fn refresh(&self, admin: &mut dyn Admin) -> cluster::Result<()> {
+        self.read(admin, &Vec::from_iter(self.topics.keys().cloned()))
+    }
+
+    /// Returns the `max.message.bytes` of any topic. That of a journal follows its source's.
+    pub(in crate::runtime) fn record_limit(&self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<Option<i64>> {
+        record_limit(admin, topic, self.topics.get(topic))
+    }
+
+    /// Returns the witnesses that a task must keep for a changelog, because its retention cannot be read.
+    pub(in crate::runtime) fn witnesses(&self, changelog: &str) -> Option<Witnesses> {
+        let topic = self.topics.get(changelog).filter(|topic| topic.has_windows())?;
+        let is_unreadable = matches!(self.known().settings.get(changelog), Some((_, None)));
+        is_unreadable.then(|| Witnesses::new(changelog, topic.needed_ms(Danger::Deletion)))
+    }
+
+    /// Whether [`check_read`](Self::check_read) can depend on the committed offsets.
+    pub(in crate::runtime) fn needs_offsets(&self) -> bool {
+        self.topics
+            .values()
+            .filter(|topic| topic.has_windows())
+            .any(|topic| self.witnesses(topic.name()).is_some() || !self.find(topic, Danger::Deletion).is_empty())
+    }
+
     /// Checks a read that needs all records from the offset `from` on, in a partition that has the offsets `retained`.
+    /// For a changelog, `committed` has the offsets of its task.
     pub(in crate::runtime) fn check_read(
         &self,
         admin: &mut dyn Admin,
         (partition, retained): (&TopicPartition, &Range<i64>),
         from: i64,
+        committed: &[OffsetToCommit],
     ) -> Result<()> {
         let Some(topic) = self.topics.get(&*partition.topic) else {
             return Ok(());
         };
+        if topic.has_windows() {
+            // The task must know whether to keep witnesses.
+            self.settings(admin, topic, i64::MAX)?;
+        }
         if from < retained.start && topic.is_read_from_start() {
-            let cause = self.cause_of_deletion(admin, topic, (partition, retained))?;
+            let own = (committed.iter()).filter(|offset| offset.partition.partition == partition.partition);
+            let committed = Vec::from_iter(own.map(|offset| CommittedMetadata::decode(&offset.metadata)));
+            let cause = self.cause_of_deletion(admin, topic, (partition, retained), &committed)?;
             let loss = format!("the records before offset {} are gone", retained.start);
             self.refuse(topic, partition, &loss, cause)?;
         }
-        // The timestamps of a versioned store decide which row a join finds.
-        if from < retained.end && (topic.is_exact || topic.uncompacted_ms() > 0) {
-            let cause = self.find(topic, None, Danger::Timestamps).first().map(effect);
+        if from < retained.end && topic.needs_timestamps() {
+            let cause = self.find(topic, Danger::Timestamps).first().map(effect);
             self.refuse(topic, partition, "the records have the brokers' timestamps", cause)?;
         }
         Ok(())
     }
 
-    /// Like `check_read` from the first offset, for a consumer that does not check for gaps.
-    pub(in crate::runtime) fn check_scan(
+    /// Checks fetched records whose timestamps are the broker's.
+    pub(super) fn check_append_time(
         &self,
         admin: &mut dyn Admin,
-        (partition, retained): (&TopicPartition, &Range<i64>),
+        partition: &TopicPartition,
+        records: &dyn RecordBatch,
     ) -> Result<()> {
-        self.check_read(admin, (partition, retained), 0)?;
-        match retained.is_empty() {
-            true => Ok(()),
-            false => self.check_gap(admin, partition, retained.start),
+        let topic = self
+            .topics
+            .get(&*partition.topic)
+            .filter(|topic| topic.needs_timestamps());
+        let mut data = (0..records.len())
+            .map(|n| records.get(n))
+            .filter(|record| !is_marker(record.value));
+        let Some((topic, last)) = topic.zip(data.next_back()) else {
+            return Ok(());
+        };
+        // A changelog keeps such records after their loss has been accepted. Start-up has judged the older ones, if it could.
+        let is_judged = !topic.is_purged() && last.timestamp < self.began_ms;
+        if is_judged && self.settings(admin, topic, i64::MAX)?.is_some() {
+            return Ok(());
         }
+        let loss = format!("records up to offset {} have the brokers' timestamps", last.offset);
+        let cause = "with message.timestamp.type=LogAppendTime, records lose their event time";
+        self.refuse(topic, partition, &loss, Some(cause.to_owned()))
     }
 
     /// Checks a task that would skip to the log start offset. Without a harmful setting, only processed records are purged.
@@ -98,12 +169,9 @@ impl Completeness {
         partition: &TopicPartition,
         first: impl FnOnce() -> Result<Option<i64>>,
     ) -> Result<()> {
-        let topic = self
-            .topics
-            .get(&*partition.topic)
-            .filter(|topic| topic.kind == Kind::Repartition);
+        let topic = self.topics.get(&*partition.topic).filter(|topic| topic.is_purged());
         if let Some(topic) = topic
-            && let Some(exposure) = self.find(topic, None, Danger::Deletion).first()
+            && let Some(exposure) = self.find(topic, Danger::Deletion).first()
             && let Some(first) = first()?
         {
             let loss = format!("unprocessed records before offset {first} are gone");
@@ -112,14 +180,20 @@ impl Completeness {
         Ok(())
     }
 
-    /// Whether [`check_gap`](Self::check_gap) can fail.
-    pub(super) fn minds_gaps(&self) -> bool {
-        let is_versioned = |topic: &Topic| topic.kind == Kind::Changelog && topic.uncompacted_ms() > 0;
-        self.topics.values().any(is_versioned) || self.exposures.iter().any(|found| found.danger == Danger::Compaction)
+    /// Returns the topics for which a gap is known to matter.
+    pub(super) fn compacted_too_early(&self) -> BTreeSet<Arc<str>> {
+        let is_exposed = |topic: &&Topic| !self.accepts_loss && !self.find(topic, Danger::Compaction).is_empty();
+        let topics = self.topics.values().filter(is_exposed);
+        topics.map(|topic| topic.name().as_str().into()).collect()
     }
 
-    /// Checks a read that has met an offset without a record.
-    pub(super) fn check_gap(&self, admin: &mut dyn Admin, partition: &TopicPartition, offset: i64) -> Result<()> {
+    /// Checks a read that has met an offset without a record. That is negative if the consumer cannot tell.
+    pub(in crate::runtime) fn check_gap(
+        &self,
+        admin: &mut dyn Admin,
+        partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<()> {
         let Some(topic) = self
             .topics
             .get(&*partition.topic)
@@ -127,11 +201,20 @@ impl Completeness {
         else {
             return Ok(());
         };
-        // Stream threads read the other kinds, and must not wait for a request.
-        let current = (topic.kind == Kind::Changelog).then(|| self.settings(admin, topic));
-        let exposures = self.find(topic, current.transpose()?.flatten().as_ref(), Danger::Compaction);
-        let loss = format!("records from offset {offset} on may have been compacted");
-        self.refuse(topic, partition, &loss, exposures.first().map(effect))
+        // Stream threads read the other kinds, and must not wait for requests.
+        if topic.kind == Kind::Changelog {
+            self.settings(admin, topic, MAX_AGE_MS)?;
+        }
+        let mut cause = self.find(topic, Danger::Compaction).first().map(effect);
+        if cause.is_none() && offset >= 0 && topic.is_purged() {
+            // In Apache Kafka, nothing else leaves a gap. Other brokers may omit transaction markers.
+            let settings = self.settings(admin, topic, i64::MAX).unwrap_or(None);
+            let is_proof = settings.is_none_or(|settings| settings.are_of_apache_kafka());
+            cause = is_proof.then(|| "its cleanup.policy includes compact, or once did".to_owned());
+        }
+        let Some(cause) = cause else { return Ok(()) };
+        let loss = format!("records from offset {} on may have been compacted", offset.max(0));
+        self.refuse(topic, partition, &loss, Some(cause))
     }
 
     /// Returns why the deleted records of a partition may be needed, if they may.
@@ -140,20 +223,28 @@ impl Completeness {
         admin: &mut dyn Admin,
         topic: &Topic,
         (partition, retained): (&TopicPartition, &Range<i64>),
+        committed: &[CommittedMetadata],
     ) -> Result<Option<String>> {
-        let current = self.settings(admin, topic)?;
-        for exposure in self.find(topic, current.as_ref(), Danger::Deletion) {
-            let limit = exposure
-                .value
-                .parse::<i64>()
-                .ok()
-                .filter(|_| exposure.setting == RETENTION_BYTES);
-            let can_be_full = |limit| (retained.end - retained.start).saturating_mul(RECORD_BYTES) >= limit;
-            if limit.is_none()
-                || (limit.is_some_and(can_be_full) && !self.has_expired_record(admin, topic, partition)?)
-            {
-                return Ok(Some(effect(&exposure)));
+        let (current, now_ms) = (self.settings(admin, topic, MAX_AGE_MS)?, (self.wall_ms)());
+        for exposure in self.find(topic, Danger::Deletion) {
+            if let (RETENTION_BYTES, Ok(limit)) = (&*exposure.setting, exposure.value.parse::<i64>()) {
+                // A size limit leaves at least that many bytes, unless `retention.ms` has deleted more since.
+                let record_bytes = current.clone().unwrap_or_default().record_bytes();
+                let clock = committed.iter().map(|metadata| metadata.partition_time).max();
+                let clock = clock.filter(|time| *time >= 0).unwrap_or(now_ms).min(now_ms);
+                if (retained.end - retained.start).saturating_mul(record_bytes) < limit
+                    || has_older_record(admin, partition, clock.saturating_sub(topic.undeleted_ms()))?
+                {
+                    continue;
+                }
             }
+            return Ok(Some(effect(&exposure)));
+        }
+        let witnesses = Witnesses::new(topic.name(), topic.needed_ms(Danger::Deletion));
+        if witnesses.prove_loss(committed, retained.start, now_ms) {
+            let cause = "the store still needs one of them, so its retention.ms or retention.bytes is too low; with \
+                DESCRIBE_CONFIGS, start-up finds that in time";
+            return Ok(Some(cause.to_owned()));
         }
         Ok(match current {
             _ if topic.has_policy("delete") => None,
@@ -170,34 +261,51 @@ impl Completeness {
         })
     }
 
-    /// Whether the first record is beyond the retention that the topic wants. A size limit has then deleted no more than that would.
-    fn has_expired_record(&self, admin: &mut dyn Admin, topic: &Topic, partition: &TopicPartition) -> Result<bool> {
-        let since_ms = (self.wall_ms)().saturating_sub(topic.undeleted_ms());
-        let mut first_since = |ms| admin.offsets_since(from_ref(partition), ms, REQUEST_TIMEOUT);
-        Ok(first_since(0)? != first_since(since_ms)?)
-    }
-
-    fn settings(&self, admin: &mut dyn Admin, topic: &Topic) -> Result<Option<Settings>> {
-        let (now_ms, mut known) = (
-            (self.wall_ms)(),
-            self.settings.lock().unwrap_or_else(PoisonError::into_inner),
-        );
-        if let Some((_, settings)) = known
-            .get(topic.name())
-            .filter(|(read_ms, _)| now_ms < read_ms + MAX_AGE_MS)
-        {
-            return Ok(settings.clone());
+    /// Returns the settings of a topic, as they were at most `max_age_ms` ago.
+    fn settings(&self, admin: &mut dyn Admin, topic: &Topic, max_age_ms: i64) -> Result<Option<Settings>> {
+        let read_ms = self.known().settings.get(topic.name()).map(|(read_ms, _)| *read_ms);
+        if read_ms.is_none_or(|read_ms| (self.wall_ms)() - read_ms >= max_age_ms) {
+            self.read(admin, from_ref(topic.name()))
+                .map_err(|error| Error::new(ErrorKind::Retry, &error.message).caused_by(error))?;
         }
-        let settings = read(admin, from_ref(topic.name()))?.into_values().next().flatten();
-        known.insert(topic.name().clone(), (now_ms, settings.clone()));
-        Ok(settings)
+        Ok(self
+            .known()
+            .settings
+            .get(topic.name())
+            .and_then(|(_, settings)| settings.clone()))
     }
 
-    fn find(&self, topic: &Topic, current: Option<&Settings>, danger: Danger) -> Vec<Exposure> {
-        let current = current.map(|settings| settings.exposures(topic)).unwrap_or_default();
-        let all = self.exposures.iter().cloned().chain(current);
-        all.filter(|found| found.danger == danger && topic.is_harmed_by(found, (self.wall_ms)()))
-            .collect()
+    /// Reads settings, and keeps the harmful ones. Only start-up repairs them, because the manifest must record them first.
+    fn read(&self, admin: &mut dyn Admin, names: &[String]) -> cluster::Result<()> {
+        let (found, now_ms) = (read(admin, names)?, (self.wall_ms)());
+        let known = &mut *self.known();
+        for (name, settings) in found {
+            if let Some((topic, settings)) = self.topics.get(&name).zip(settings.as_ref()) {
+                let mut current = settings.exposures(topic);
+                for old in known.exposures.iter_mut().filter(|old| old.topic == name) {
+                    if !current.iter().any(|new| old.continues_as(new)) {
+                        old.ended_ms.get_or_insert(now_ms);
+                    }
+                }
+                current.retain(|new| !known.exposures.iter().any(|old| old.continues_as(new)));
+                for new in current {
+                    let advice = "restart an instance, which repairs it or says what to ask the administrator for";
+                    tracing::warn!(
+                        topic = name,
+                        "an internal topic has a harmful setting: {}; {advice}",
+                        effect(&new)
+                    );
+                    known.exposures.push(new);
+                }
+            }
+            known.settings.insert(name, (now_ms, settings));
+        }
+        Ok(())
+    }
+
+    fn find(&self, topic: &Topic, danger: Danger) -> Vec<Exposure> {
+        let is_harmful = |found: &&Exposure| found.danger == danger && topic.is_harmed_by(found, (self.wall_ms)());
+        self.known().exposures.iter().filter(is_harmful).cloned().collect()
     }
 
     fn refuse(&self, topic: &Topic, partition: &TopicPartition, loss: &str, cause: Option<String>) -> Result<()> {
@@ -215,4 +323,10 @@ impl Completeness {
         let error = Error::new(kind, message).at(partition.topic.clone(), partition.partition);
         Err(error.advised(ADVICE))
     }
+}
+
+/// Whether the first record is from before `time`. If no store needs that record, it needs none of the deleted ones.
+fn has_older_record(admin: &mut dyn Admin, partition: &TopicPartition, time: i64) -> Result<bool> {
+    let mut first_since = |ms| admin.offsets_since(from_ref(partition), ms, REQUEST_TIMEOUT);
+    Ok(time > 0 && first_since(0)? != first_since(time)?)
 }

@@ -3,7 +3,7 @@
 
 use std::slice::from_ref;
 
-use super::{Topic, format_settings, kinds::LAG, repair};
+use super::{Topic, format_settings, kinds::LAG, read, repair};
 use crate::{
     cluster::{
         Admin, ClusterError, ErrorClass, Result, TopicInfo,
@@ -21,28 +21,44 @@ pub(in crate::runtime) fn rejects_settings(error: &ClusterError) -> bool {
 pub(in crate::runtime) fn create(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Exposure>> {
     // An administrator may have created them for a principal that lacks the CREATE ACL.
     let topics = missing(admin, topics)?;
-    if topics.is_empty() {
-        return Ok(Vec::new());
-    }
-    let (mut conceded, infos) = (
-        Vec::new(),
-        Vec::from_iter(topics.iter().map(|topic| topic.info.clone())),
-    );
-    match admin.create_topics(&infos, REQUEST_TIMEOUT) {
-        // Each topic succeeds or fails by itself, and the error names only the first.
-        Err(error) if rejects_settings(&error) || error.code == TOPIC_ALREADY_EXISTS => {
-            for topic in missing(admin, &topics)? {
-                conceded.extend(create_with_concessions(admin, &topic)?);
-            }
-        }
-        created => created?,
-    }
-    match repair(admin, &topics) {
+    let conceded = create_missing(admin, &topics)?;
+    match read_back(admin, &topics) {
         // The topics exist now. The next start reads their settings again, and so does a restore that misses records.
         Err(error) if error.class != ErrorClass::Fatal => Ok(conceded),
         Ok(remaining) if remaining.is_empty() => Ok(conceded),
         remaining => remaining,
     }
+}
+
+/// Also repairs those `topics` that exist. They must not have been used yet, because nothing records what they have lost.
+pub(in crate::runtime) fn create_or_repair(admin: &mut dyn Admin, topics: &[Topic]) -> Result<()> {
+    let missing = missing(admin, topics)?;
+    create_missing(admin, &missing)?;
+    read_back(admin, topics).map(drop)
+}
+
+fn read_back(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Exposure>> {
+    let mut found = read(admin, &Vec::from_iter(topics.iter().map(|topic| topic.name().clone())))?;
+    let with_settings = |topic: &Topic| Some((topic.clone(), found.remove(topic.name())??));
+    repair(admin, &Vec::from_iter(topics.iter().filter_map(with_settings)))
+}
+
+fn create_missing(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Exposure>> {
+    let mut conceded = Vec::new();
+    if topics.is_empty() {
+        return Ok(conceded);
+    }
+    let infos = Vec::from_iter(topics.iter().map(|topic| topic.info.clone()));
+    match admin.create_topics(&infos, REQUEST_TIMEOUT) {
+        // Each topic succeeds or fails by itself, and the error names only the first.
+        Err(error) if rejects_settings(&error) || error.code == TOPIC_ALREADY_EXISTS => {
+            for topic in missing(admin, topics)? {
+                conceded.extend(create_with_concessions(admin, &topic)?);
+            }
+        }
+        created => created?,
+    }
+    Ok(conceded)
 }
 
 fn missing(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Topic>> {
@@ -95,6 +111,7 @@ fn report_omissions(topic: &Topic, created: &TopicInfo) -> Option<Exposure> {
         danger: Danger::Compaction,
         setting: LAG.to_owned(),
         value: "0".to_owned(),
+        begins_ms: None,
         ended_ms: None,
     })
 }

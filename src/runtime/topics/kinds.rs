@@ -53,7 +53,8 @@ pub(in crate::runtime) struct Topic {
     pub(super) has_clocks: bool,
     /// How long the store of a changelog needs a record, if not for ever.
     store_ms: Option<i64>,
-    /// The `max.message.bytes` of the topics whose records it copies.
+    /// The topics whose records it copies, and their highest `max.message.bytes`.
+    pub(super) originals: Vec<String>,
     pub(super) copied_bytes: Option<i64>,
 }
 
@@ -65,6 +66,7 @@ impl Topic {
             is_exact: true,
             has_clocks: true,
             store_ms: None,
+            originals: Vec::new(),
             copied_bytes: None,
         }
     }
@@ -97,6 +99,7 @@ impl Topic {
                 is_exact,
                 has_clocks,
                 store_ms: store_ms.get(&info.name).copied(),
+                originals: Vec::new(),
                 copied_bytes: None,
             }));
         }
@@ -174,11 +177,18 @@ impl Topic {
         self
     }
 
-    /// Makes room for copies of the records of a topic with this `max.message.bytes`.
-    pub(in crate::runtime) fn copying(mut self, bytes: Option<i64>) -> Self {
+    /// Takes the partition count from a list of missing topics. Returns whether the topic is among them.
+    pub(in crate::runtime) fn take_partitions(&mut self, missing: &[TopicInfo]) -> bool {
+        let found = missing.iter().find(|info| info.name == self.info.name);
+        found.map(|info| self.info.partitions = info.partitions).is_some()
+    }
+
+    /// Makes room for copies of the records of topics with this `max.message.bytes`.
+    pub(in crate::runtime) fn copying(mut self, originals: &[String], bytes: Option<i64>) -> Self {
+        self.info.configs.retain(|(name, _)| name != RECORD_BYTES);
         let with_trailer = |bytes: i64| (bytes + TRAILER_BYTES).min(i32::MAX.into()).to_string();
         (self.info.configs).extend(bytes.map(|bytes| (RECORD_BYTES.to_owned(), with_trailer(bytes))));
-        self.copied_bytes = bytes;
+        (self.originals, self.copied_bytes) = (originals.to_vec(), bytes);
         self
     }
 
@@ -225,6 +235,25 @@ impl Topic {
             self.kind,
             Kind::Changelog | Kind::Repartition | Kind::History | Kind::Rows
         ) && self.setting(TIMESTAMPS) == Some("CreateTime")
+    }
+
+    /// Whether tasks read it once, and then purge it.
+    pub(super) fn is_purged(&self) -> bool {
+        matches!(self.kind, Kind::Repartition | Kind::History)
+    }
+
+    /// Whether it is a changelog whose old records retention deletes.
+    pub(super) fn has_windows(&self) -> bool {
+        self.store_ms.is_some() && self.has_policy("delete")
+    }
+
+    /// Whether results depend on the timestamps of its records. Those of a versioned store decide which row a join finds.
+    pub(super) fn needs_timestamps(&self) -> bool {
+        let is_needed = match self.is_purged() {
+            true => self.has_clocks,
+            false => self.is_exact || self.uncompacted_ms() > 0,
+        };
+        is_needed && self.has_event_time()
     }
 
     /// Whether state is rebuilt from all that it retains. The reader of any other topic knows its offset.
@@ -281,7 +310,7 @@ impl Topic {
     pub(super) fn needed_ms(&self, danger: Danger) -> i64 {
         let wanted_ms = match (danger, self.kind) {
             // A task meets the loss of unprocessed records as soon as it runs.
-            (Danger::Deletion, Kind::Repartition) => return DAY_MS,
+            (Danger::Deletion, Kind::Repartition | Kind::History) => return DAY_MS,
             (Danger::Deletion, _) if !self.is_read_from_start() => return 0,
             // The user has chosen to let the rows of this store expire.
             (Danger::Deletion, Kind::Changelog) if self.has_policy("delete") && self.store_ms.is_none() => return 0,
@@ -293,21 +322,22 @@ impl Topic {
         wanted_ms.min(self.store_ms.filter(|_| expires).unwrap_or(FOR_EVER))
     }
 
-    /// Whether an earlier version of a store can have asked for a setting, which is always at least a day.
-    pub(in crate::runtime) fn may_have_wanted(exposure: &Exposure) -> bool {
-        [RETENTION, LAG].contains(&&*exposure.setting) && exposure.value.parse().is_ok_and(|ms: i64| ms >= DAY_MS)
+    /// Returns how long a setting keeps a record, if it is a duration.
+    pub(in crate::runtime) fn kept_ms(exposure: &Exposure) -> Option<i64> {
+        exposure
+            .value
+            .parse()
+            .ok()
+            .filter(|_| [RETENTION, LAG].contains(&&*exposure.setting))
     }
 
     /// Whether a setting that has been found can have removed records that a reader needs at `now_ms`.
     pub(in crate::runtime) fn is_harmed_by(&self, exposure: &Exposure, now_ms: i64) -> bool {
-        let needed_ms = self.needed_ms(exposure.danger);
-        let kept_ms = match &*exposure.setting {
-            RETENTION | LAG => exposure.value.parse().unwrap_or(0),
-            _ => 0,
-        };
-        let is_recent = exposure.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < needed_ms);
+        let (needed_ms, until_ms) = (self.needed_ms(exposure.danger), exposure.ended_ms.unwrap_or(now_ms));
+        let has_begun = exposure.begins_ms.is_none_or(|begins_ms| begins_ms <= until_ms);
+        let is_recent = exposure.ended_ms.is_none() || now_ms - until_ms < needed_ms;
         // The records of a backlog can have any age.
-        let is_short = kept_ms < needed_ms || self.kind == Kind::Repartition;
-        exposure.topic == *self.name() && is_short && is_recent
+        let is_short = Self::kept_ms(exposure).unwrap_or(0) < needed_ms || self.is_purged();
+        exposure.topic == *self.name() && is_short && has_begun && is_recent
     }
 }

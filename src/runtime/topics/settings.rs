@@ -1,23 +1,35 @@
 //! Reads the settings of internal topics back, finds those that can lose records, and repairs them.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    slice::from_ref,
+    time::{Duration, Instant},
+};
 
-use super::kinds::{Configs, Kind, LAG, POLICY, RECORD_BYTES, RETENTION, RETENTION_BYTES, TIMESTAMPS, Topic};
+use super::kinds::{Configs, LAG, POLICY, RECORD_BYTES, RETENTION, RETENTION_BYTES, TIMESTAMPS, Topic};
 use crate::{
     cluster::{Admin, ClusterError, ErrorClass, Result, codes::INVALID_CONFIG},
-    dsl::topology::manifest::{Danger, Exposure},
-    runtime::REQUEST_TIMEOUT,
+    dsl::{
+        engine::repeats,
+        topology::manifest::{Danger, Exposure},
+    },
+    runtime::{REQUEST_TIMEOUT, is_transient},
 };
 
 /// The settings that are read, with the values that apply where a cluster reports none. Every cluster reports the first.
-const DEFAULTS: [(&str, &str); 6] = [
+const DEFAULTS: [(&str, &str); 7] = [
     (POLICY, ""),
     (RETENTION, "604800000"),
     (RETENTION_BYTES, "-1"),
     (LAG, "0"),
     (TIMESTAMPS, "CreateTime"),
-    (RECORD_BYTES, "2147483647"),
+    (RECORD_BYTES, ""),
+    (INDEX_INTERVAL, ""),
 ];
+/// Other implementations of the protocol lack this setting.
+const INDEX_INTERVAL: &str = "index.interval.bytes";
+/// Kafka's default for `max.message.bytes`.
+const DEFAULT_RECORD_BYTES: i64 = 1_048_588;
 
 /// The settings that a topic has.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +73,15 @@ impl Settings {
         self.get(name).parse().unwrap_or(-1)
     }
 
+    pub(super) fn are_of_apache_kafka(&self) -> bool {
+        !self.get(INDEX_INTERVAL).is_empty()
+    }
+
+    /// Returns the most bytes that one offset can take.
+    pub(super) fn record_bytes(&self) -> i64 {
+        self.number(RECORD_BYTES).max(DEFAULT_RECORD_BYTES)
+    }
+
     fn deletes(&self) -> bool {
         self.get(POLICY).contains("delete")
     }
@@ -85,6 +106,7 @@ impl Settings {
             danger,
             setting: setting.to_owned(),
             value: self.get(setting).to_owned(),
+            begins_ms: None,
             ended_ms: None,
         };
         findings
@@ -109,17 +131,67 @@ impl Settings {
         changes
     }
 
-    /// Returns a warning if the topic is a journal without room for the largest record of its source.
-    pub(in crate::runtime) fn lack_of_room(&self, topic: &Topic) -> Option<String> {
-        let (found, wanted) = (self.number(RECORD_BYTES), topic.setting(RECORD_BYTES)?.parse().ok()?);
-        (topic.kind == Kind::Journal && (0..wanted).contains(&found)).then(|| {
-            format!(
-                "{}: with {RECORD_BYTES}={found}, the journal has no room for the largest records of its source, which go to \
-                 that source's handler; set {RECORD_BYTES}={wanted}, or lower it for the source",
-                topic.name()
-            )
-        })
+    /// Returns the `max.message.bytes` that a topic needs for the largest records that it copies, if it has less.
+    pub(in crate::runtime) fn lack_of_room(&self, topic: &Topic) -> Option<i64> {
+        let wanted = topic.copied_bytes.and(topic.setting(RECORD_BYTES))?.parse().ok()?;
+        (0..wanted).contains(&self.number(RECORD_BYTES)).then_some(wanted)
     }
+
+    /// Raises `max.message.bytes` as far as the topic needs and the cluster allows. Returns the new value, if there is one.
+    fn make_room(&self, admin: &mut dyn Admin, topic: &Topic) -> Result<Option<i64>> {
+        let Some(wanted) = self.lack_of_room(topic) else {
+            return Ok(None);
+        };
+        let (found, mut raised) = (self.number(RECORD_BYTES), None);
+        for bytes in [wanted]
+            .into_iter()
+            .chain(topic.copied_bytes.filter(|bytes| *bytes > found))
+        {
+            let change = [(RECORD_BYTES.to_owned(), bytes.to_string())];
+            match admin.set_topic_configs(topic.name(), &change, REQUEST_TIMEOUT) {
+                Err(error) if is_transient(error.class) => return Err(error),
+                Err(_) => continue,
+                Ok(()) => raised = Some(bytes),
+            }
+            break;
+        }
+        if raised != Some(wanted) {
+            let message = format!(
+                "{}: with {RECORD_BYTES}={}, it has no room for the largest records of {}, which go to a handler; ask the \
+                 cluster administrator for {RECORD_BYTES}={wanted}",
+                topic.name(),
+                raised.unwrap_or(found),
+                topic.originals.join(", ")
+            );
+            repeats::warn(&message, "the application may not change that".to_owned());
+        }
+        Ok(raised)
+    }
+}
+
+/// Returns `max.message.bytes` of a topic. If it copies topics whose limits have been raised, its own is raised first.
+pub(super) fn record_limit(admin: &mut dyn Admin, name: &str, topic: Option<&Topic>) -> Result<Option<i64>> {
+    /// This blocks a stream thread.
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let limit_of = |admin: &mut dyn Admin, topics: &[String]| {
+        let limits = admin.topic_setting(topics, RECORD_BYTES, TIMEOUT)?.into_iter();
+        Ok::<_, ClusterError>(limits.filter_map(|bytes| bytes?.parse::<i64>().ok()).max())
+    };
+    let limit = limit_of(admin, &[name.to_owned()])?;
+    let Some((topic, bytes)) = topic.filter(|topic| !topic.originals.is_empty()).zip(limit) else {
+        return Ok(limit);
+    };
+    let copied_bytes = limit_of(admin, &topic.originals).unwrap_or(None);
+    let found = Settings(BTreeMap::from([(RECORD_BYTES.to_owned(), bytes.to_string())]));
+    let Some(raised) = found.make_room(admin, &topic.clone().copying(&topic.originals, copied_bytes))? else {
+        return Ok(limit);
+    };
+    // The brokers learn of a change shortly after the controller.
+    let start = Instant::now();
+    while limit_of(admin, from_ref(topic.name()))? < Some(raised) && start.elapsed() < TIMEOUT {
+        std::thread::sleep(TIMEOUT / 100);
+    }
+    Ok(Some(raised))
 }
 
 fn wanted(topic: &Topic, name: &str) -> (String, String) {
@@ -140,19 +212,13 @@ pub(in crate::runtime) fn effect(exposure: &Exposure) -> String {
     format!("with {}={}, {effect}", exposure.setting, exposure.value)
 }
 
-/// Repairs the harmful settings of those `topics` that exist, and returns the ones that the cluster does not let it change.
+/// Repairs the harmful settings that have been `found`, and returns the ones that the cluster does not let it change.
 /// Fails if the application cannot run with one of those.
-pub(in crate::runtime) fn repair(admin: &mut dyn Admin, topics: &[Topic]) -> Result<Vec<Exposure>> {
-    let mut found = read(admin, &Vec::from_iter(topics.iter().map(|topic| topic.name().clone())))?;
+pub(in crate::runtime) fn repair(admin: &mut dyn Admin, found: &[(Topic, Settings)]) -> Result<Vec<Exposure>> {
     let (mut remaining, mut warnings) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
-    for topic in topics {
-        let Some(mut settings) = found.remove(topic.name()).flatten() else {
-            continue;
-        };
-        settings
-            .lack_of_room(topic)
-            .iter()
-            .for_each(|warning| tracing::warn!("{warning}"));
+    for (topic, settings) in found {
+        let mut settings = settings.clone();
+        settings.make_room(admin, topic)?;
         let before = settings.exposures(topic);
         let rejection = change(admin, topic, &mut settings)?;
         let (after, advice) = (settings.exposures(topic), format_settings(&settings.repairs(topic)));
@@ -203,7 +269,7 @@ fn change(admin: &mut dyn Admin, topic: &Topic, settings: &mut Settings) -> Resu
         }
         match admin.set_topic_configs(topic.name(), &changes, REQUEST_TIMEOUT) {
             Ok(()) => settings.0.extend(changes),
-            Err(error) if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => return Err(error),
+            Err(error) if is_transient(error.class) => return Err(error),
             Err(error) => rejection = rejection.or(Some(error)),
         }
     }
@@ -212,7 +278,7 @@ fn change(admin: &mut dyn Admin, topic: &Topic, settings: &mut Settings) -> Resu
 
 /// Gives a topic exactly its policy and its retention, also if that is shorter than the present one.
 pub(in crate::runtime) fn set_retention(admin: &mut dyn Admin, topic: &Topic) -> Result<()> {
-    let found = read(admin, std::slice::from_ref(topic.name()))?.into_values().next();
+    let found = read(admin, from_ref(topic.name()))?.into_values().next();
     let (found, mut changes) = (found.flatten().unwrap_or_default(), topic.settings().0);
     changes.retain(|(name, value)| found.get(name) != value);
     if changes.is_empty() {

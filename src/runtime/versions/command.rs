@@ -4,6 +4,7 @@ use std::time::Duration;
 use super::{
     log::Log,
     service::{InDoubt, Outcome, Phase, Service, Switch, rejection},
+    wait::Wait,
 };
 use crate::{
     cluster::Cluster,
@@ -65,8 +66,12 @@ impl Request {
         };
         retry(timer, async || log.update(&mut change).await).await?;
         let Some(request) = awaited else { return Ok(None) };
+        let (timeout, wait) = (
+            self.timeout.saturating_sub(timer.now().elapsed - began.elapsed),
+            Wait::begin(&log),
+        );
         while !log.outcomes.keys().any(|ended| *ended >= request) {
-            if timer.now().elapsed - began.elapsed > self.timeout {
+            if wait.elapsed(&log) > timeout {
                 log.cancel(request, "the command has timed out; see the log of that version")
                     .await?;
                 break;

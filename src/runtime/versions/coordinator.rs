@@ -7,6 +7,7 @@ use super::{
     log::Log,
     progress::Progress,
     service::{Follows, Phase, Service, Switch, Version, rejection},
+    wait::Wait,
 };
 use crate::{
     cluster::TopicPartition,
@@ -57,13 +58,13 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         is_prepared: false,
         targets: BTreeMap::new(),
     };
-    let mut waits_since: Option<Duration> = None;
+    let mut waits_since: Option<Wait> = None;
     while !coordinator.log.outcomes.contains_key(&switch.request) {
         let Err(failure) = coordinator.advance(switch.request).await else {
             waits_since = None;
             continue;
         };
-        let is_slow = waits_since.is_some_and(|since| timer.now().elapsed > since + PROGRESS_INTERVAL);
+        let is_slow = (waits_since.as_ref()).is_some_and(|wait| wait.elapsed(&coordinator.log) > PROGRESS_INTERVAL);
         if is_slow
             && coordinator
                 .record_progress(switch.request)
@@ -72,14 +73,10 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         {
             waits_since = None;
         }
-        let (log, now, is_fatal) = (
-            &mut coordinator.log,
-            timer.now().elapsed,
-            matches!(failure, Failure::Fatal(_)),
-        );
+        let (log, is_fatal) = (&mut coordinator.log, matches!(failure, Failure::Fatal(_)));
         let (error, waited) = (
             crate::error::Error::from(failure),
-            now - *waits_since.get_or_insert(now),
+            waits_since.get_or_insert_with(|| Wait::begin(log)).elapsed(log),
         );
         if is_fatal || waited > phase_timeout(&log.service) {
             if log.service.switch.as_ref().is_some_and(Switch::can_cancel) {

@@ -24,6 +24,7 @@ use crate::{
         io::{
             positions::PositionReader,
             retry::{AttemptResult, pending},
+            scan::require_whole,
             steps::poll_to_completion,
             writer::{SourceRecord, SourceWriter, resolve},
         },
@@ -63,7 +64,11 @@ impl<'a> Handover<'a> {
         let mut own = self.published_topics(switch);
         own.extend((switch.force == Some(InDoubt::Repeat)).then(|| results_topic(&switch.to)));
         for (partition, retained) in log.bounds(&own)? {
-            (self.b.completeness).check_scan(log.admin.as_mut(), (&partition, &retained))?;
+            let (clients, own) = (
+                (log.timer, log.cluster, log.admin.as_mut() as _),
+                (&*switch.to, &*self.b.completeness),
+            );
+            require_whole(clients, own, (&partition, &retained), &[]).await?;
         }
         self.save_tables(log, switch).await?;
         if self.publishes(switch) {

@@ -9,3 +9,4 @@ pub(in crate::runtime) mod log;
 mod progress;
 pub(crate) mod runner;
 pub(crate) mod service;
+mod wait;

@@ -11,10 +11,11 @@ use super::{
     coordinator::{self, phase_timeout},
     log::Log,
     service::{Phase, Service, Switch},
+    wait::Wait,
 };
 use crate::{
-    clock::{Now, unthrottled},
-    cluster::Waker,
+    clock::{Now, millis, unthrottled},
+    cluster::{Stopwatch, Waker},
     error::{Error, Result},
     log_throttle,
     runtime::{
@@ -28,6 +29,8 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// Shorter delays by quotas are not reported to the other instances.
+const MIN_DELAY_MS: i64 = 1_000;
 
 pub(crate) struct VersionRunner {
     b: Arc<Blueprint>,
@@ -119,7 +122,7 @@ async fn watch(
     let id = &b.config.application_id;
     let mut log = Log::new(timer, &*b.cluster, id, &role.service)?;
     log.waker = waker;
-    let (mut generation, mut seen_at) = (0, Duration::ZERO);
+    let (mut generation, mut progress, mut wait, mut delays) = (0, None, Wait::begin(&log), None);
     loop {
         let ticket = role.unconfirmed();
         let read: AttemptResult = if ticket.is_some() {
@@ -135,12 +138,20 @@ async fn watch(
             Err(_) => {}
             Ok(()) => {
                 if std::mem::replace(&mut generation, log.service.generation) < generation {
-                    seen_at = timer.now().elapsed;
+                    let latest = (log.service.switch.as_ref()).map(|switch| (switch.step, switch.drained_offsets));
+                    if std::mem::replace(&mut progress, latest) != latest {
+                        (wait, delays) = (Wait::begin(&log), None);
+                    }
                     publish(&log.service, b, role)?;
                     promotion.replace(log.service.switch.clone().filter(|switch| switch.to == *id));
                 }
                 ticket.into_iter().for_each(|ticket| role.confirm(ticket));
             }
+        }
+        if let Some(switch) = (log.service.switch.as_ref()).filter(|switch| [&switch.from, &switch.to].contains(&id)) {
+            let (step, stopwatch) = (switch.step, b.cluster.throttling().stopwatch());
+            let since = delays.get_or_insert((switch.expires_ms, stopwatch));
+            report_delays(&mut log, step, since).await?;
         }
         // The coordinator gives a better reason, so it gets a head start. A dead candidate must not keep the service paused.
         if let Some(switch) = log
@@ -148,7 +159,7 @@ async fn watch(
             .switch
             .as_ref()
             .filter(|switch| switch.phase > Phase::Prepare && switch.can_cancel())
-            && timer.now().elapsed > seen_at + phase_timeout(&log.service) + Duration::from_secs(2)
+            && wait.elapsed(&log) > phase_timeout(&log.service) + Duration::from_secs(2)
         {
             let (request, cause) = (
                 switch.request,
@@ -157,6 +168,25 @@ async fn watch(
             log.cancel(request, &cause).await?;
         }
         timer.pause(INTERVAL).await;
+    }
+}
+
+/// Postpones the expiry of a promotion by the delays that quotas have imposed on this instance since it was `expires_ms`.
+async fn report_delays(log: &mut Log<'_>, step: i64, (expires_ms, delays): &(i64, Stopwatch)) -> Result<()> {
+    let postponed_ms = expires_ms.saturating_add(millis(delays.imposed()));
+    let is_outdated = |switch: &Switch| switch.step == step && postponed_ms - switch.expires_ms >= MIN_DELAY_MS;
+    if !log.service.switch.as_ref().is_some_and(is_outdated) {
+        return Ok(());
+    }
+    let change = |service: &mut Service| {
+        if let Some(switch) = service.switch.as_mut().filter(|switch| is_outdated(switch)) {
+            switch.expires_ms = postponed_ms;
+        }
+        Ok(())
+    };
+    match log.update(change).await {
+        Err(Failure::Fatal(error)) => Err(error),
+        _ => Ok(()),
     }
 }
 

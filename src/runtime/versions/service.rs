@@ -115,7 +115,8 @@ pub struct Switch {
     /// The outputs whose rows are saved for `from`, and those that get the rows of `to`.
     pub saved_tables: Vec<String>,
     pub published_tables: Vec<String>,
-    /// The live version is not paused after this time.
+    /// The live version is not paused after this time. An instance that a quota delays postpones it by as much, which
+    /// extends the timeouts of all others.
     pub expires_ms: i64,
     pub phase: Phase,
     /// The generation at which the phase began.

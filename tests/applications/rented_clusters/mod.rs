@@ -1,21 +1,30 @@
 //! Applications on a cluster whose internal topics they do not control: a policy refuses settings, or an administrator has
 //! created the topics.
 
+mod changed_settings;
 mod in_advance;
 mod policies;
+mod quotas;
 mod restricted;
 mod wrong_settings;
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
-use millstream::{prelude::*, versions::Promotion};
-use restricted::{FIXED, FREE, Restricted, Rules, SERVERLESS};
+use millstream::{cluster::Throttling, prelude::*, versions::Promotion};
+use restricted::{BLIND, FIXED, FREE, Restricted, Rules, SERVERLESS};
 use tempfile::{TempDir, tempdir};
+use tokio::sync::{RwLock, RwLockWriteGuard};
 
 use crate::support::{
     cluster_with_heartbeat,
     site::{DAY, HOUR, now_ms},
-    write_timed,
+    until, write_timed,
 };
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -59,6 +68,8 @@ struct Site {
     /// The administrator's view of the cluster.
     cluster: MemoryCluster,
     rules: Rules,
+    /// The delays of the clients that are created next.
+    throttling: Throttling,
     dir: TempDir,
 }
 
@@ -67,12 +78,13 @@ impl Site {
         Self {
             cluster: cluster_with_heartbeat(100, topics, 1),
             rules,
+            throttling: Throttling::default(),
             dir: tempdir().unwrap(),
         }
     }
 
     fn client(&self) -> Restricted {
-        Restricted(self.cluster.clone(), self.rules)
+        Restricted(self.cluster.clone(), self.rules, self.throttling.clone())
     }
 
     fn topic(&self, name: &str, configs: &[(&str, &str)]) {
@@ -140,4 +152,24 @@ async fn stop(app: KafkaStreams) -> Result<(), String> {
 fn assert_refused<T>(outcome: Result<T, String>, cause: &str) {
     let error = outcome.map(drop).unwrap_err();
     assert!(error.contains(cause), "{error}");
+}
+
+/// Blocks the stream threads that pass it while it is closed.
+#[derive(Clone, Default)]
+struct Gate(Arc<(RwLock<()>, AtomicBool)>);
+
+impl Gate {
+    fn pass(&self) {
+        self.0.1.store(true, SeqCst);
+        drop(self.0.0.blocking_read());
+    }
+
+    /// Closes the gate, calls `send`, and waits until a thread has arrived. Dropping the guard opens the gate.
+    async fn catch(&self, send: impl FnOnce()) -> RwLockWriteGuard<'_, ()> {
+        let closed = self.0.0.write().await;
+        self.0.1.store(false, SeqCst);
+        send();
+        until("a thread at the gate", || self.0.1.load(SeqCst)).await;
+        closed
+    }
 }

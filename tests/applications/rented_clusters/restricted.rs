@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use millstream::{
     cluster::{
         self, Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Isolation,
-        Producer, ProducerConfig, TopicId, TopicInfo, TopicPartition, Waker, classic::ClassicMember,
+        Producer, ProducerConfig, Throttling, TopicId, TopicInfo, TopicPartition, Waker, classic::ClassicMember,
     },
     prelude::MemoryCluster,
 };
@@ -29,6 +29,10 @@ pub(super) const FIXED: Rules = Rules {
     may_alter: false,
     ..FREE
 };
+pub(super) const BLIND: Rules = Rules {
+    may_describe: false,
+    ..FIXED
+};
 pub(super) const SERVERLESS: Rules = Rules {
     allows: serverless,
     ..FREE
@@ -47,7 +51,7 @@ fn serverless(name: &str, value: &str) -> bool {
 }
 
 #[derive(Clone)]
-pub(super) struct Restricted(pub(super) MemoryCluster, pub(super) Rules);
+pub(super) struct Restricted(pub(super) MemoryCluster, pub(super) Rules, pub(super) Throttling);
 struct RestrictedAdmin(Box<dyn Admin>, Rules);
 
 impl Cluster for Restricted {
@@ -73,6 +77,9 @@ impl Cluster for Restricted {
     }
     fn group_admin(&self, client: &str) -> cluster::Result<Option<Box<dyn GroupAdmin>>> {
         self.0.group_admin(client)
+    }
+    fn throttling(&self) -> Throttling {
+        self.2.clone()
     }
 }
 

@@ -1,12 +1,12 @@
 //! Internal topics exist with settings that lose records.
 
-use millstream::TopologyChanges;
+use millstream::{TopologyChanges, cluster::Isolation, replay::MemoryInput};
 
 use super::{
     in_advance::{planned_topics, required},
     *,
 };
-use crate::support::{delete_topic, set_topic_config};
+use crate::support::{delete_topic, set_topic_config, visit_records};
 
 const TOTALS: &str = "v1-totals-changelog";
 const VERSIONS: &str = "v1-millstream-versions";
@@ -138,6 +138,90 @@ async fn a_deployment_does_not_hide_a_retention_that_was_too_short() {
 }
 
 #[tokio::test]
+async fn without_the_acl_for_settings_a_restore_of_windows_is_refused_only_if_one_is_missing() {
+    let sum = |retention_ms| sum_after_a_deployment(BLIND, retention_ms, hourly_sums(hours(6), None));
+    let (whole, expired) = futures::join!(sum(None), sum(Some("3600000")));
+    assert_eq!(whole, Ok(Some(101)));
+    assert_refused(expired, "retention.ms");
+}
+
+#[tokio::test]
+async fn a_retention_that_cannot_be_extended_is_harmful_only_once_it_can_have_deleted_a_window() {
+    let site = Site::new(FIXED, &["in", "out"]);
+    let (app, time) = (|| site.app("v1").group_protocol(GroupProtocol::Classic), ago(3 * HOUR));
+    site.write("in", &[("old", 1, ago(3 * DAY)), ("a", 100, time)]);
+    site.run(app(), hourly_sums(hours(6), None)).await.unwrap();
+    site.clean_logs().await;
+    for sum in [101, 102] {
+        app().clean_up().unwrap();
+        site.write("in", &[("a", 1, time)]);
+        site.run(app(), hourly_sums(hours(48), None)).await.unwrap();
+        assert_eq!(site.values("out").pop(), Some(sum));
+    }
+}
+
+/// Sums 100 and 1 in a window that is `age` old. In between, a size limit deletes the first `deleted` records.
+async fn sum_under_a_size_limit(age: i64, limit: &str, deleted: usize) -> Result<Option<i64>, String> {
+    let (site, time) = (Site::new(FIXED, &["in", "out"]), ago(age));
+    let topology = || hourly_sums(hours(6), None);
+    let records = [
+        ("old", 1, time - 3 * DAY),
+        ("older", 1, time - 2 * DAY),
+        ("a", 100, time),
+        ("b", 1, time),
+    ];
+    site.write("in", &records);
+    site.run(site.app("v1"), topology()).await.unwrap();
+    set_topic_config(&site.cluster, SUMS, "retention.bytes", limit);
+    let mut offsets = Vec::new();
+    visit_records(&site.cluster, SUMS, Isolation::ReadCommitted, |record| {
+        offsets.extend(record.value.map(|_| record.offset))
+    });
+    crate::support::delete_records(
+        &site.cluster,
+        &[(millstream::cluster::TopicPartition::new(SUMS, 0), offsets[deleted])],
+    );
+    site.app("v1").clean_up().unwrap();
+    site.write("in", &[("a", 1, time)]);
+    site.run(site.app("v1"), topology())
+        .await
+        .map(|()| site.values("out").pop())
+}
+
+#[tokio::test]
+async fn a_size_limit_refuses_a_restore_unless_it_cannot_have_deleted_a_window() {
+    let (large_records, backlog, expired, never_full) = futures::join!(
+        sum_under_a_size_limit(HOUR, "900000", 3),
+        sum_under_a_size_limit(10 * DAY, "10", 3),
+        sum_under_a_size_limit(10 * DAY, "10", 1),
+        sum_under_a_size_limit(HOUR, "250000000000", 2),
+    );
+    assert_eq!([expired, never_full], [Ok(Some(101)), Ok(Some(101))]);
+    assert_refused(large_records, "retention.bytes=900000");
+    assert_refused(backlog, "retention.bytes=10");
+}
+
+#[tokio::test]
+async fn a_versioned_table_without_its_lag_is_moved_only_while_it_is_whole() {
+    for compacts in [false, true] {
+        let site = Site::new(SERVERLESS, &["prices", "orders", "bills"]);
+        site.write("prices", &[("tea", 3, ago(4 * HOUR)), ("tea", 5, ago(2 * HOUR))]);
+        site.run(site.app("v1"), bills(true, false)).await.unwrap();
+        if compacts {
+            site.clean_logs().await;
+        }
+        for topic in ["prices", "orders"] {
+            site.cluster.add_partitions(topic, 2).unwrap();
+        }
+        let moved = site.run(site.app("v2").move_state_from("v1"), bills(true, false)).await;
+        match compacts {
+            true => assert_refused(moved, "min.compaction.lag.ms"),
+            false => moved.unwrap(),
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_task_does_not_skip_repartition_records_that_have_expired() {
     let site = Site::new(FIXED, &["in", "out"]);
     site.topic("v1-all-repartition", &[]);
@@ -155,11 +239,7 @@ async fn a_task_does_not_skip_repartition_records_that_have_expired() {
 
 #[tokio::test]
 async fn a_restore_from_an_expired_changelog_is_refused_without_the_acl_for_settings() {
-    let site = with_expired_changelog(Rules {
-        may_describe: false,
-        ..FIXED
-    })
-    .await;
+    let site = with_expired_changelog(BLIND).await;
     let plan = site
         .app("v1")
         .dry_run_on(site.client(), totals())
@@ -274,6 +354,38 @@ async fn restore_and_promote(site: &Site) -> Result<(), String> {
     Ok(())
 }
 
+fn warm_counts(cut_over: i64, gate: &Gate) -> Topology {
+    let gate = gate.clone();
+    exact(|builder| {
+        let input = builder.stream(Consumed::<String, i64>::topic("orders").history_before(cut_over));
+        let windows =
+            (input.peek(move |_, _| gate.pass()).group_by_key()).windowed_by(TimeWindows::of(days(1)).grace(days(3)));
+        let counts = windows
+            .count_with(Materialized::named("counts").caching(false))
+            .to_stream();
+        counts
+            .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
+            .to("sums");
+    })
+}
+
+/// Counts a history and one live record in one window. Retention and compaction run while a task is in that history.
+async fn start_warm(site: &Site) -> Result<(), String> {
+    const COUNT: i64 = 5_000;
+    let (day, gate) = (ago(2 * DAY) / DAY * DAY, Gate::default());
+    site.write("orders", &[("a", 1, day + 2 * HOUR)]);
+    let history = MemoryInput::new(Vec::from_iter((0..COUNT).map(|n| ("a".to_owned(), 1_i64, day + n))));
+    let (app, closed) = (site.app("v1").history("orders", history), gate.0.0.write().await);
+    let app = app.start_on(site.client(), warm_counts(day + HOUR, &gate)).await;
+    let app = app.map_err(|error| error.to_string())?;
+    until("the first record", || gate.0.1.load(SeqCst) || app.error().is_some()).await;
+    site.clean_logs().await;
+    drop(closed);
+    stop(app).await?;
+    assert_eq!(site.values("sums").pop(), Some(COUNT + 1));
+    Ok(())
+}
+
 /// Creates a topic as planned, but with one wrong setting. Results are right, or else there must be no way to repair it.
 async fn check_wrong_setting(rules: Rules, (name, topic): (&str, &serde_json::Value), setting: &str) {
     let mut settings = required(topic);
@@ -289,7 +401,11 @@ async fn check_wrong_setting(rules: Rules, (name, topic): (&str, &serde_json::Va
     });
     let site = shop_site(rules);
     site.topic(name, &settings);
-    if let Err(error) = restore_and_promote(&site).await {
+    let outcome = match topic["kind"] == "history" {
+        true => start_warm(&site).await,
+        false => restore_and_promote(&site).await,
+    };
+    if let Err(error) = outcome {
         let causes = [setting, "retention has deleted", "the journal lacks", "compacted topic"];
         assert!(
             !rules.may_alter && causes.iter().any(|cause| error.contains(cause)),
@@ -300,7 +416,11 @@ async fn check_wrong_setting(rules: Rules, (name, topic): (&str, &serde_json::Va
 
 async fn check_wrong_settings(selects: fn(&str, &str) -> bool) {
     let site = shop_site(FREE);
-    let topics = planned_topics(&site, site.app("v1").journal(days(35)), shop()).await;
+    let mut topics = planned_topics(&site, site.app("v1").journal(days(35)), shop()).await;
+    let warm = (site.app("v1")).history("orders", MemoryInput::new(Vec::<(String, i64, i64)>::new()));
+    let of_warm_start = planned_topics(&site, warm, warm_counts(ago(HOUR), &Gate::default())).await;
+    let history = of_warm_start.into_iter().find(|topic| topic["kind"] == "history");
+    topics.push(history.unwrap());
     let mut checks = Vec::new();
     for topic in &topics {
         // Only the follower's rows and results are read.

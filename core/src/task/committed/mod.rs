@@ -1,9 +1,11 @@
 //! What a task has committed, and its steps between the start of a commit and its success.
 
+mod evidence;
 mod growth;
 mod logged;
 mod offsets;
 
+pub use evidence::{ManifestMark, Witnesses};
 pub use growth::Succession;
 pub(super) use logged::Changelogs;
 pub use logged::LoggedStore;
@@ -43,6 +45,7 @@ pub(super) struct Committed {
     /// Whether a key migration writes records to the changelogs that are not in the task's stores. Their positions must
     /// then not be used as checkpoints.
     shares_changelogs: bool,
+    witnesses: Vec<Witnesses>,
 }
 
 impl Committed {
@@ -54,6 +57,7 @@ impl Committed {
             history_phase: inputs.iter().filter_map(|input| input.metadata().history_phase).max(),
             migration_phase,
             shares_changelogs: matches!(migration_phase, Some(MovePhase::Send | MovePhase::Sent)),
+            witnesses: Vec::new(),
         }
     }
 
@@ -72,6 +76,23 @@ impl Committed {
     pub(super) fn set_migration_phase(&mut self, phase: Option<MovePhase>) {
         self.migration_phase = phase;
         self.shares_changelogs |= phase == Some(MovePhase::Send);
+    }
+
+    pub(super) fn set_witnesses(&mut self, mut witnesses: Vec<Witnesses>, ops: &Operators) {
+        Witnesses::share(&mut witnesses, ops.graph.marks());
+        self.witnesses = witnesses;
+    }
+
+    pub(super) fn begin(&mut self, ops: &Operators) {
+        (self.witnesses.iter_mut()).for_each(|own| own.begin_commit(&ops.graph, self.changelogs.stores()));
+    }
+
+    /// Returns whether the last commit has given a witness. Only the next one can store it, because it has an offset.
+    pub(super) fn add_witnesses(&mut self, ops: &Operators) -> bool {
+        let (marks, stores) = (ops.graph.marks(), self.changelogs.stores());
+        let mut is_new = false;
+        (self.witnesses.iter_mut()).for_each(|own| is_new |= own.end_commit(marks, stores));
+        is_new
     }
 
     /// Takes the snapshot. Any later work belongs to the next commit.

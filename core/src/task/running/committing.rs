@@ -7,7 +7,7 @@ use crate::{
     error::Result,
     state::StoreIndex,
     task::{
-        committed::write_error,
+        committed::{ManifestMark, Witnesses, write_error},
         format::{MovePhase, TableMarker, metadata::OffsetMetadata},
         input::{Input, InputProgress},
     },
@@ -105,6 +105,7 @@ impl Task {
             by_input: self.by_input,
             ..OffsetMetadata::default()
         };
+        self.committed.begin(&self.ops);
         let (task, needs_one) = ((&self.ops, &self.logs), signed && self.ops.dirty);
         self.committed
             .offsets(&mut self.inputs, task, &common, needs_one, self.compact_offsets)
@@ -128,11 +129,18 @@ impl Task {
             .apply(&mut self.inputs, &mut self.ops, &self.logs, positions)
     }
 
-    /// Lets operators delete the rows whose output a successful commit has acknowledged. Returns whether any did.
+    /// Lets operators delete the rows whose output a successful commit has acknowledged. Returns whether another commit is due.
     pub fn output_acknowledged(&mut self) -> Result<bool> {
         let wrote = self.ops.graph.output_acknowledged().map_err(|e| self.failure(*e))?;
+        let wrote = self.committed.add_witnesses(&self.ops) || wrote;
         self.ops.dirty |= wrote;
         Ok(wrote)
+    }
+
+    /// Makes the task commit what is needed to detect that retention has deleted the manifest or changelog records.
+    pub fn keep_evidence(&mut self, manifest: Option<ManifestMark>, witnesses: Vec<Witnesses>) {
+        self.ops.dirty |= manifest.is_some_and(|mark| mark.apply(self.ops.graph.marks()));
+        self.committed.set_witnesses(witnesses, &self.ops);
     }
 
     /// Returns the offsets that the group coordinator has accepted.

@@ -201,7 +201,7 @@ impl StateUpdater {
             config: b.config.clone(),
             cluster: b.cluster.clone(),
             globals,
-            standby_offsets: StandbyOffsets::new(b.cluster.clone(), client_id, id.clone(), waker.clone()),
+            standby_offsets: StandbyOffsets::new(b, client_id, waker.clone()),
             engine: b.engine.clone(),
             consumer: restore_consumer(b, client_id, &waker)?,
             admin: b.cluster.admin(&format!("{client_id}-admin"))?,
@@ -399,12 +399,15 @@ impl UpdaterParts {
         name: String,
         database: TaskDatabase,
         changelogs: Vec<Changelog>,
-        tables: &[SourceTable],
+        (tables, committed): (&[SourceTable], &[OffsetToCommit]),
         purpose: Purpose,
     ) -> Result<RestoringTask> {
         for log in &changelogs {
-            let (from, retained) = (database.offset(log.store), log.bounds.first..log.bounds.end);
-            (self.completeness).check_read(self.admin.as_mut(), (&log.partition, &retained), from.unwrap_or(0))?;
+            let (from, retained) = (
+                database.offset(log.store).unwrap_or(0),
+                log.bounds.first..log.bounds.end,
+            );
+            (self.completeness).check_read(self.admin.as_mut(), (&log.partition, &retained), from, committed)?;
         }
         let replays = || in_source(tables).map(|table| &table.replay);
         let keyed = keys::keyed_stores(&self.topology, &self.application_id, database.specs());

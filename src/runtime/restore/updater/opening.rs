@@ -201,7 +201,9 @@ impl StateUpdater {
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
         }
-        let restoring = self.parts.restore(name, database, changelogs, &tables, Purpose::Run)?;
+        let restoring = self
+            .parts
+            .restore(name, database, changelogs, (&tables, &request.committed), Purpose::Run)?;
         let prepared = Prepared {
             tables,
             inputs,

@@ -19,7 +19,7 @@ use replicas::ReplicationCheck;
 use super::updater::earlier_wakeup;
 use crate::{
     cluster::{self, Admin, Waker},
-    runtime::{Next, shared::blueprint::Blueprint},
+    runtime::{Next, shared::blueprint::Blueprint, topics::Completeness},
 };
 
 /// The timeout is short, because a request blocks restoration.
@@ -54,6 +54,7 @@ pub(crate) struct Upkeep {
     purge: Purge,
     partitions: PartitionCountRefresh,
     replicas: ReplicationCheck,
+    settings: (Arc<Completeness>, PeriodicTimer),
     manifest: Option<ManifestCheck>,
 }
 
@@ -69,6 +70,7 @@ impl Upkeep {
             purge: Purge::new(processed, b.config.repartition_purge_interval),
             partitions: PartitionCountRefresh::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
             replicas: ReplicationCheck::new(&b.topology, &b.config.application_id),
+            settings: (b.completeness.clone(), PeriodicTimer::new(b.config.metadata_max_age)),
             manifest: ManifestCheck::new(b),
         })
     }
@@ -92,6 +94,13 @@ impl Upkeep {
                 None => self.manifest = None,
             }
         }
+        let (completeness, timer) = &mut self.settings;
+        if timer.is_due(now)
+            && let Err(error) = completeness.refresh(admin)
+        {
+            tracing::debug!(%error, "could not read the settings of the internal topics; retrying later");
+        }
+        next = earlier_wakeup(next, timer.next());
         earlier_wakeup(next, self.partitions.step(admin, now))
     }
 }

@@ -23,6 +23,7 @@ use crate::{
         io::{
             manifests::StoredManifest,
             retry::{AttemptResult, Failure, pending},
+            scan::require_whole,
             writer::SourceRecord,
         },
         shared::topology::describe,
@@ -81,7 +82,7 @@ impl StateMove<'_> {
         let (config, topology) = (self.session.config, self.topology);
         let exposures = self.check_versions().await?;
         let (old, description) = (self.fetch_inventory()?, describe(topology, config));
-        self.check_completeness(&old, exposures)?;
+        self.check_completeness(&old, exposures).await?;
         let (growths, mut resent) = (self.growths(&old)?, Resent::new());
         let (mut stores, mut offsets) = (Vec::new(), Vec::new());
         let mut topics = Topic::of_topology(topology, &description, &config.application_id);
@@ -116,14 +117,24 @@ impl StateMove<'_> {
     }
 
     /// Fails if a changelog of the old application has lost rows.
-    fn check_completeness(&mut self, old: &Inventory, exposures: BTreeSet<Exposure>) -> AttemptResult {
+    async fn check_completeness(&mut self, old: &Inventory, exposures: BTreeSet<Exposure>) -> AttemptResult {
         let (mut config, now_ms) = (self.session.config.clone(), self.session.timer.now().wall_ms);
         self.from.clone_into(&mut config.application_id);
         let topics = Topic::of_topology(self.topology, &describe(self.topology, &config), self.from);
         let changelogs = topics.into_iter().filter(|topic| topic.kind == Kind::Changelog);
         let completeness = Completeness::new(&config, changelogs, exposures, move || now_ms);
-        let mut partitions = old.bounds.iter();
-        Ok(partitions.try_for_each(|partition| completeness.check_scan(self.session.admin, partition))?)
+        let (session, committed) = (&mut self.session, Vec::from_iter(old.committed.values().cloned()));
+        for partition in &old.bounds {
+            let own = (&*session.config.application_id, &completeness);
+            require_whole(
+                (session.timer, session.cluster, session.admin),
+                own,
+                partition,
+                &committed,
+            )
+            .await?;
+        }
+        Ok(())
     }
 
     /// Returns the exposures of the old application's topics.
@@ -331,8 +342,6 @@ impl StateMove<'_> {
     pub(super) fn create_topics(&mut self, plan: &Plan) -> AttemptResult {
         let positions = Topic::positions(self.session.config, &self.session.config.application_id);
         let all = [&[positions], &plan.topics[..]].concat();
-        topics::create(self.session.admin, &all)?;
-        topics::repair(self.session.admin, &all)?;
-        Ok(())
+        Ok(topics::create_or_repair(self.session.admin, &all)?)
     }
 }

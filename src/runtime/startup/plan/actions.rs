@@ -2,15 +2,19 @@
 
 use crate::{
     cluster::GroupDescription,
-    runtime::{io::manifests::UnrecordedManifest, startup::session::Offsets, topics::Topic},
+    runtime::{
+        io::manifests::UnrecordedManifest,
+        startup::session::Offsets,
+        topics::{Settings, Topic, format_settings},
+    },
 };
 
 pub(in crate::runtime::startup) enum Action {
     /// Creates missing topics before anything else is written, so that a refused setting changes nothing.
     CreateTopics(Vec<Topic>),
-    /// Repairs harmful settings. This follows the manifest, which remembers what they may have removed.
+    /// Repairs harmful settings. This follows the manifest, if that must remember what they may have removed.
     RepairTopics {
-        topics: Vec<Topic>,
+        found: Vec<(Topic, Settings)>,
         changes: Vec<String>,
     },
     CreateConnectorTopics,
@@ -19,7 +23,6 @@ pub(in crate::runtime::startup) enum Action {
     ConfigureTopic {
         topic: String,
         setting: (String, String),
-        only_raises: bool,
     },
     /// Backs up the offsets of a streams group, and deletes it, if it is still as it was `found`.
     RecreateGroup {
@@ -61,18 +64,11 @@ impl Action {
             | Self::RequestOutputTopics(_)
             | Self::CommitStartOffset(_) => return None,
             Self::RepairTopics { changes, .. } => format!("try to set {}", changes.join("; ")),
-            Self::ConfigureGroup(settings) => {
-                let settings = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name}={value}")));
-                format!("configure the group with {}", settings.join(", "))
-            }
+            Self::ConfigureGroup(settings) => format!("configure the group with {}", format_settings(settings)),
             Self::ConfigureTopic {
                 topic,
                 setting: (name, value),
-                only_raises,
-            } => {
-                let condition = if *only_raises { ", unless it is higher" } else { "" };
-                format!("set {name} of {topic} to {value}{condition}")
-            }
+            } => format!("set {name} of {topic} to {value}"),
             Self::RecreateGroup { changes, .. } => format!("back up the offsets and recreate the group: {changes}"),
             Self::RestoreOffsets => "restore the offsets from their backup".to_owned(),
             Self::CorrectOffsets { .. } => "remove the offset metadata of discarded operators".to_owned(),

@@ -59,9 +59,7 @@ pub(super) fn compare(cx: Context<'_>, plan: &mut Plan) -> Option<Changes> {
 pub(super) fn prepare(review: &Review<'_>, changes: Option<Changes>, plan: &mut Plan) -> Known {
     let Context { config, facts, .. } = review.cx;
     let settings = config.group.of_streams_group();
-    if config.group.is_classic() {
-        extend_retention(review, plan);
-    } else if !settings.is_empty() {
+    if !config.group.is_classic() && !settings.is_empty() {
         plan.actions.push(Action::ConfigureGroup(settings));
     }
     if let Some((changes, found)) = changes.zip(facts.group.clone()) {
@@ -73,12 +71,19 @@ pub(super) fn prepare(review: &Review<'_>, changes: Option<Changes>, plan: &mut 
                 .values()
                 .find(|store| store.changelog_topic() == Some(&topic));
             let holds_results = store.map_or(Ok(false), |store| holds_results(facts, store))?;
-            plan.actions
-                .extend(settings.into_iter().map(|setting| Action::ConfigureTopic {
-                    topic: topic.clone(),
-                    only_raises: holds_results && RETENTION.contains(&&*setting.0),
-                    setting,
-                }));
+            for setting in settings {
+                let is_repaired = (plan.found.iter()).any(|found| found.topic == topic && found.setting == setting.0);
+                if !is_repaired && holds_results && RETENTION.contains(&&*setting.0) {
+                    plan.warnings.push(format!(
+                        "{topic} keeps its longer {}, because tasks may still need its rows; lower it to {} with \
+                         kafka-configs after the deployment",
+                        setting.0, setting.1
+                    ));
+                } else if !is_repaired {
+                    let topic = topic.clone();
+                    plan.actions.push(Action::ConfigureTopic { topic, setting });
+                }
+            }
         }
         let changes = format_list(changes.sentences.iter());
         plan.actions
@@ -91,28 +96,6 @@ pub(super) fn prepare(review: &Review<'_>, changes: Option<Changes>, plan: &mut 
         check_offsets(review, plan)?;
     }
     Ok(())
-}
-
-/// In a classic group, retention is never shortened, because the previous version may still be running.
-fn extend_retention(review: &Review<'_>, plan: &mut Plan) {
-    let stores = review
-        .changes
-        .iter()
-        .filter_map(|change| review.old.stores.get(&change.name));
-    let changelogs = Vec::from_iter(stores.filter_map(|store| store.changelog_topic()));
-    let topics = plan
-        .description
-        .subtopologies
-        .iter()
-        .flat_map(|s| &s.state_changelog_topics);
-    for topic in topics.filter(|topic| changelogs.contains(&&topic.name)) {
-        let settings = topic.configs.iter().filter(|(name, _)| RETENTION.contains(&&**name));
-        plan.actions.extend(settings.map(|setting| Action::ConfigureTopic {
-            topic: topic.name.clone(),
-            setting: setting.clone(),
-            only_raises: true,
-        }));
-    }
 }
 
 /// Distinguishes a first start from a group that was deleted. If there are offsets, each task checks its own.

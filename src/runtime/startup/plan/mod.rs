@@ -41,8 +41,9 @@ use crate::{
     runtime::{
         connect::ConnectorSetup,
         shared::topology::{describe, external_names},
-        topics::Topic,
+        topics::{SettingsByTopic, Topic},
     },
+    task::ManifestMark,
 };
 
 const CHANGES_DISABLED: &str = "topology_changes is set to Never";
@@ -83,8 +84,11 @@ pub(super) struct Plan {
     pub(super) whole_since: BTreeMap<String, i64>,
     /// All internal topics.
     pub(super) topics: Vec<Topic>,
-    /// The changelogs whose retention was enough until this deployment, so that they lack nothing yet.
-    pub(super) reconfigured: Vec<String>,
+    /// Their settings, and the harmful ones among them.
+    pub(super) settings: SettingsByTopic,
+    pub(super) found: Vec<Exposure>,
+    /// Lets a later start recognize this version without the stored manifest.
+    pub(super) manifest_mark: Option<ManifestMark>,
     /// See `Manifest::exposures`.
     pub(super) exposures: BTreeSet<Exposure>,
     /// The accepted changes.
@@ -107,7 +111,9 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         generation: 0,
         whole_since: BTreeMap::new(),
         topics: Vec::new(),
-        reconfigured: Vec::new(),
+        settings: SettingsByTopic::new(),
+        found: Vec::new(),
+        manifest_mark: None,
         exposures: BTreeSet::new(),
         changes: Vec::new(),
         warnings: Vec::new(),

@@ -1,6 +1,6 @@
 //! Plans the creation of the internal topics, and the repair of settings through which they can lose records.
 
-use super::{Action, Context, Plan, partitioning, review::Review};
+use super::{Action, Context, Plan, changed, partitioning, review::Review};
 use crate::{
     cluster::layout::MISSING_INTERNAL_TOPICS,
     dsl::topology::{
@@ -10,8 +10,9 @@ use crate::{
     runtime::{
         io::manifests::StoredManifest,
         startup::facts::{Known, Unknown},
-        topics::{Kind, SettingsByTopic, Topic, effect, format_settings},
+        topics::{Kind, Settings, Topic, effect, format_settings},
     },
+    task::ManifestMark,
 };
 
 /// Lists the topics, and plans their creation and the exposures to record. Returns the repair, which must follow the manifest.
@@ -36,38 +37,57 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
             cx.config.application_id
         ));
     }
-    let (mut topics, mut changes, mut current) = (Vec::new(), Vec::new(), Vec::new());
+    plan.settings = found.clone();
+    let (mut early, mut late) = (Vec::new(), Vec::new());
     for topic in &plan.topics {
         let Some(Some(settings)) = found.get(topic.name()) else {
             continue;
         };
-        let exposures = settings.exposures(topic);
-        if exposures.is_empty() {
-            plan.warnings.extend(settings.lack_of_room(topic));
-        } else if review.is_some_and(|review| is_reconfigured(review, topic, &exposures)) {
-            plan.reconfigured.push(topic.name().clone());
-        } else if exposures.iter().all(|exposure| cx.unrepaired.contains(exposure)) {
-            current.extend(exposures);
-        } else {
-            let (repairs, effects) = (settings.repairs(topic), Vec::from_iter(exposures.iter().map(effect)));
-            changes.push(format!(
-                "{} for {}, because {}",
-                format_settings(&repairs),
-                topic.name(),
-                effects.join(", and ")
-            ));
-            topics.push(topic.clone());
-            current.extend(exposures);
+        let mut exposures = settings.exposures(topic);
+        for exposure in &mut exposures {
+            exposure.begins_ms = review.and_then(|review| onset(review, exposure, *now_ms));
         }
+        if exposures
+            .iter()
+            .any(|exposure| exposure.begins_ms.is_none_or(|begins_ms| begins_ms <= *now_ms))
+        {
+            late.extend(
+                (!exposures.iter().all(|e| cx.unrepaired.contains(e))).then(|| (topic.clone(), settings.clone())),
+            );
+        } else if !exposures.iter().all(|e| cx.unrepaired.contains(e)) || settings.lack_of_room(topic).is_some() {
+            // Nothing is lost yet. After the manifest, another instance could not tell that.
+            early.push((topic.clone(), settings.clone()));
+        }
+        plan.found.extend(exposures);
     }
+    plan.actions.extend(repair(early));
     if let Some(review) = review {
-        warn_of_expired_manifest(cx, review, plan)?;
+        check_expired_manifest(review, plan, *now_ms)?;
     }
     if !review.is_some_and(Review::accepts_all) {
         let recorded = review.iter().flat_map(|review| &review.old.exposures);
-        remember(cx, plan, recorded.cloned().collect(), current, (found, *now_ms))?;
+        remember(cx, plan, recorded.cloned().collect(), *now_ms)?;
     }
-    Ok((!topics.is_empty()).then_some(Action::RepairTopics { topics, changes }))
+    Ok(repair(late))
+}
+
+fn repair(found: Vec<(Topic, Settings)>) -> Option<Action> {
+    let describe = |(topic, settings): &(Topic, Settings)| {
+        let (mut repairs, exposures) = (settings.repairs(topic), settings.exposures(topic));
+        let mut effects = Vec::from_iter(exposures.iter().map(effect));
+        if let Some(bytes) = settings.lack_of_room(topic) {
+            repairs.push(("max.message.bytes".to_owned(), bytes.to_string()));
+            effects.push("it has no room for the largest records that it copies".to_owned());
+        }
+        format!(
+            "{} for {}, because {}",
+            format_settings(&repairs),
+            topic.name(),
+            effects.join(", and ")
+        )
+    };
+    let changes = Vec::from_iter(found.iter().map(describe));
+    (!found.is_empty()).then_some(Action::RepairTopics { found, changes })
 }
 
 /// Sets the topics of the plan. Returns whether the missing changelogs and repartition topics can be created now.
@@ -78,10 +98,9 @@ fn list(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Plan) -> Known<
         partitioning::layout(cx, plan).unwrap_or_default(),
     );
     plan.topics = Topic::of_topology(cx.topology, &plan.description, id);
-    for Topic { info, .. } in &mut plan.topics {
-        let missing = layout.missing.iter().find(|missing| missing.name == info.name);
-        let partitions = missing.map(|missing| missing.partitions);
-        info.partitions = partitions.or(counts.get(&info.name).copied()).unwrap_or(0);
+    for topic in &mut plan.topics {
+        topic.info.partitions = counts.get(topic.name()).copied().unwrap_or(0);
+        topic.take_partitions(&layout.missing);
     }
     for source in history.topics.iter().filter(|_| history.cut_over.is_some()) {
         let topic = Topic::history(config, &(HistoryPlan::prefix(id) + source));
@@ -102,37 +121,56 @@ fn list(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Plan) -> Known<
     Ok(lacks_topics && !(config.group.is_classic() && cx.facts.has_members()?))
 }
 
-/// Whether the deployment itself asks for a longer retention. It was right until now, and [`Action::ConfigureTopic`] extends it.
-fn is_reconfigured(review: &Review<'_>, topic: &Topic, exposures: &[Exposure]) -> bool {
-    let mut stores = review
-        .changes
-        .iter()
-        .filter_map(|change| review.old.stores.get(&change.name));
-    exposures.iter().all(Topic::may_have_wanted) && stores.any(|store| store.changelog_topic() == Some(topic.name()))
+/// Returns when a setting becomes harmful, if it has kept all that the store needed until a deployment extended its retention.
+fn onset(review: &Review<'_>, found: &Exposure, now_ms: i64) -> Option<i64> {
+    let mut known = review.cx.unrepaired.iter().chain(&review.old.exposures);
+    if let Some(known) = known.find(|known| known.continues_as(found)) {
+        return known.begins_ms;
+    }
+    let [old_ms, new_ms] = [&review.old, review.new].map(|manifest| {
+        let mut stores = manifest.stores.values();
+        stores
+            .find(|store| store.changelog_topic() == Some(&found.topic))?
+            .retention_ms()
+    });
+    let spare_ms = Topic::kept_ms(found)? - old_ms?;
+    (spare_ms >= 0 && old_ms < new_ms).then(|| now_ms.saturating_add(spare_ms))
 }
 
-fn warn_of_expired_manifest(cx: Context<'_>, review: &Review<'_>, plan: &mut Plan) -> Known {
-    let topic = manifest::topic(&cx.config.application_id);
-    let exists = cx.facts.settings.iter().any(|(found, _)| found.contains_key(&topic));
-    if exists && !review.has_manifest() && cx.facts.bounds(&topic)?.any(|(_, range)| range.start > 0) {
-        plan.warnings.push(format!(
-            "retention has deleted the manifest from {topic}, so this start cannot detect a change that the state does not \
-             allow; if an operator with state has changed, rebuild that state"
-        ));
+/// If retention has deleted the manifest, only the version that has run last may start.
+fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> Known {
+    let (facts, topic) = (review.cx.facts, manifest::topic(&review.cx.config.application_id));
+    let own = *plan.manifest_mark.insert(ManifestMark::new(review.new, now_ms));
+    let may_have_expired = plan.settings.contains_key(&topic) && matches!(review.stored, StoredManifest::Nothing);
+    if !may_have_expired || facts.bounds(&topic)?.all(|(_, range)| range.start == 0) {
+        return Ok(());
+    }
+    let message = format!(
+        "retention has deleted the manifest from {topic}, so this start cannot detect a change that the state does not allow"
+    );
+    match ManifestMark::latest(facts.offsets()?.values().map(|offset| &*offset.metadata)) {
+        Some(last) if last.agrees_with(own) => {}
+        Some(_) if !review.accepts_all() => {
+            let error = changed(format!(
+                "{message}, and the stores or topics differ from those of the previous version"
+            ));
+            plan.rejections.push(error.advised(
+                "set cleanup.policy=compact for that topic, and start the previous version once, which records the manifest \
+                 again; or accept the risk with topology_changes(TopologyChanges::Always) for one deployment",
+            ));
+        }
+        _ => (plan.warnings).push(format!(
+            "{message}; if an operator with state has changed, rebuild that state"
+        )),
     }
     Ok(())
 }
 
 /// Keeps each exposure that has removed a record or still can, until such a record is no longer needed.
-fn remember(
-    cx: Context<'_>,
-    plan: &mut Plan,
-    mut recorded: Vec<Exposure>,
-    current: Vec<Exposure>,
-    (found, now_ms): (&SettingsByTopic, i64),
-) -> Known {
+fn remember(cx: Context<'_>, plan: &mut Plan, mut recorded: Vec<Exposure>, now_ms: i64) -> Known {
+    let (found, current) = (&plan.settings, &plan.found);
     recorded.retain(|exposure| found.contains_key(&exposure.topic));
-    (cx.facts).require_bounds(recorded.iter().chain(&current).map(|exposure| &exposure.topic))?;
+    (cx.facts).require_bounds(recorded.iter().chain(current).map(|exposure| &exposure.topic))?;
     let may_have_harmed = |exposure: &Exposure| {
         let mut ranges = cx.facts.bounds(&exposure.topic)?.map(|(_, range)| range);
         Ok(match exposure.danger {
@@ -148,11 +186,14 @@ fn remember(
         }
     }
     for exposure in current {
-        if may_have_harmed(&exposure)? {
-            plan.exposures.insert(exposure);
+        if exposure.begins_ms.is_none_or(|begins_ms| begins_ms <= now_ms) && may_have_harmed(exposure)? {
+            plan.exposures.insert(exposure.clone());
         }
     }
     plan.exposures.extend(cx.unrepaired.iter().cloned());
-    (plan.exposures).retain(|exposure| plan.topics.iter().any(|topic| topic.is_harmed_by(exposure, now_ms)));
+    plan.exposures.retain(|exposure| {
+        let time = now_ms.max(exposure.begins_ms.filter(|_| exposure.ended_ms.is_none()).unwrap_or(0));
+        plan.topics.iter().any(|topic| topic.is_harmed_by(exposure, time))
+    });
     Ok(())
 }

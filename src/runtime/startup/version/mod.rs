@@ -19,7 +19,7 @@ use crate::{
         connect::ConnectorSetup,
         io::retry::AttemptResult,
         shared::role::require_no_role,
-        topics::{Topic, create, set_retention},
+        topics::{Topic, set_retention},
         versions::{
             log::Log,
             service::{Program, Service, Version, rejection},
@@ -162,10 +162,9 @@ impl Registration {
         )
     }
 
-    /// Creates the version's topics, and records it. Of several instances, the first decides where a follower starts.
+    /// Records the version. Of several instances, the first decides where a follower starts.
     pub(super) async fn apply(&self, session: &mut Session<'_>) -> AttemptResult {
         let id = &session.config.application_id;
-        create(session.admin, &self.topics)?;
         let mut log = Log::new(session.timer, session.cluster, id, id)?;
         let name_service = |service: &mut Service| {
             service.name.clone_from(&self.service);

@@ -65,7 +65,7 @@ impl FollowedJournals {
         if !service.versions.contains_key(&config.application_id) {
             let completeness = Completeness::new(config, topics.clone(), exposures.clone(), move || now_ms);
             for partition in &session.bounds(&names, Isolation::ReadUncommitted)? {
-                completeness.check_read(session.admin, partition, 0)?;
+                completeness.check_read(session.admin, partition, 0, &[])?;
             }
         }
         Ok(Self { topics, exposures })

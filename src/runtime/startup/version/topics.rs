@@ -115,7 +115,9 @@ fn sized_like(session: &mut Session<'_>, topic: Topic, originals: &[String]) -> 
         let limit = setting(session, original, "max.message.bytes")?;
         max_bytes = max_bytes.max(limit.and_then(|bytes| bytes.parse::<i32>().ok()));
     }
-    Ok(topic.with_partitions(partitions).copying(max_bytes.map(i64::from)))
+    Ok(topic
+        .with_partitions(partitions)
+        .copying(originals, max_bytes.map(i64::from)))
 }
 
 const GROWTH_ADVICE: &str = "if the state does not depend on that partition count, add the partitions with kafka-topics --alter; \

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, TaskLists, codes},
+    cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Stopwatch, TaskLists, codes},
     commit::{Attempt, CommitMachine, CommitStep, Outcome, Settings, TransactionLimit},
     error::{Error, Result},
     failpoint::fail_point,
@@ -80,6 +80,8 @@ pub(super) struct Committer {
     signature: i64,
     /// The duration of the longest iteration of the thread's loop since the last commit or abort.
     longest_step: Duration,
+    /// Measures the delays by quotas since the last commit or abort.
+    delays: Stopwatch,
 }
 
 impl Committer {
@@ -110,6 +112,7 @@ impl Committer {
             rejected_as: None,
             signature: first_signature(&cx, now),
             longest_step: Duration::ZERO,
+            delays: cx.throttling.stopwatch(),
             cx,
         }
     }
@@ -282,7 +285,9 @@ impl Committer {
         let tasks = &mut *parts.tasks;
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
         parts.recorder.commit_span = tracing::Span::none();
-        let long_work = self.describe_long_step(tasks);
+        let delay = self.describe_delay();
+        let is_throttled = delay.is_some();
+        let long_work = self.describe_long_step(tasks).or(delay);
         let is_abort_logged = std::mem::take(&mut self.is_abort_logged);
         match outcome {
             Outcome::Ready => {}
@@ -326,7 +331,7 @@ impl Committer {
                     self.log_abort(&e);
                 }
                 parts.executor.aborted();
-                self.restart_tasks(tasks, e, now)?;
+                self.restart_tasks(tasks, e, is_throttled, now)?;
             }
             Outcome::Failed(e) => return Err(e.into()),
         }
@@ -354,11 +359,29 @@ impl Committer {
         })
     }
 
+    /// Describes the delays by quotas since the last commit, if they were long enough to explain a transaction timeout.
+    fn describe_delay(&mut self) -> Option<String> {
+        let delay = std::mem::replace(&mut self.delays, self.cx.throttling.stopwatch()).throttled();
+        let timeout = self.cx.config.transaction_timeout;
+        (delay >= timeout / 2).then(|| {
+            format!(
+                "the clients were delayed for {delay:.1?}{}; if this repeats, raise that quota or transaction_timeout ({timeout:?})",
+                self.cx.throttling.hint()
+            )
+        })
+    }
+
     /// Restarts every task from its last commit. The next heartbeat shows whether the tasks are still assigned.
-    fn restart_tasks(&mut self, tasks: &mut TaskManager, cause: ClusterError, now: Now) -> Result<()> {
+    fn restart_tasks(
+        &mut self,
+        tasks: &mut TaskManager,
+        cause: ClusterError,
+        is_throttled: bool,
+        now: Now,
+    ) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         // A member that the group has removed fails every commit until a heartbeat makes it rejoin. That can take long,
-        // so these aborts increase the backoff but never reach `MAX_ABORTS`.
+        // so these aborts increase the backoff but never reach `MAX_ABORTS`. Neither do those that a quota has caused.
         let rejected_as = self
             .link
             .shared
@@ -366,7 +389,7 @@ impl Committer {
             .filter(|_| REMOVED_MEMBER_ERRORS.contains(&cause.code));
         let awaits_heartbeat = rejected_as.is_some() && rejected_as == self.rejected_as;
         self.rejected_as = rejected_as;
-        if !awaits_heartbeat || self.aborts_in_a_row < BACKOFF_STEPS {
+        if !(awaits_heartbeat || is_throttled) || self.aborts_in_a_row < BACKOFF_STEPS {
             self.aborts_in_a_row += 1;
         }
         if self.cx.config.exactly_once() {

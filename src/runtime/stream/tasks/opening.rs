@@ -15,7 +15,7 @@ use crate::{
         codes::UNSTABLE_OFFSET_COMMIT,
     },
     dsl::{
-        engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
+        engine::{GraphOptions, GraphPart, ProcessError, Subtopology, TaskEnvironment, TopicRef},
         topology::changes::limit_completeness,
     },
     error::{Error, ErrorKind, Result},
@@ -267,6 +267,7 @@ impl TaskManager {
         task.adopt(opened.checked_logs.logs, opened.checked_logs.sources);
         task.logs.coverage = self.expiry.coverage().logs;
         limit_completeness(&self.cx.topology, task.graph(), &self.cx.whole_since, &self.expiry.gaps);
+        keep_evidence(&mut task, subtopology, &self.cx);
         apply_settings(&mut task, &self.cx, now)?;
         task.start_timers(&collector);
         self.start_ordering(&mut task, &collector, &opened.checked_logs.history_ends, now)?;
@@ -290,6 +291,16 @@ impl TaskManager {
         }
         Ok(())
     }
+}
+
+fn keep_evidence(task: &mut Task, subtopology: &Subtopology, cx: &ThreadContext) {
+    let changelogs = subtopology.stores.iter().filter_map(|store| store.changelog.as_ref());
+    let witnesses =
+        changelogs.filter_map(|topic| cx.completeness.witnesses(&topic.full_name(&cx.config.application_id)));
+    task.keep_evidence(
+        cx.manifest_mark.filter(|_| !subtopology.stores.is_empty()),
+        witnesses.collect(),
+    );
 }
 
 fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions<'a> {

@@ -104,9 +104,20 @@ pub struct Exposure {
     pub danger: Danger,
     pub setting: String,
     pub value: String,
+    /// When the setting becomes harmful, if it kept enough until a deployment extended the store's retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begins_ms: Option<i64>,
     /// When a start first found that the topic no longer has the setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<i64>,
+}
+
+impl Exposure {
+    /// Whether both are the same value of the same topic's setting, and this one has not ended.
+    pub fn continues_as(&self, other: &Self) -> bool {
+        self.ended_ms.is_none()
+            && (&self.topic, &self.setting, &self.value) == (&other.topic, &other.setting, &other.value)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -210,6 +221,11 @@ impl Store {
     /// Returns whether its operator may hold results until their windows close.
     pub fn emits_on_close(&self) -> bool {
         (self.settings.as_ref()).is_none_or(|own| own.get(Setting::Emit) == Some(ON_WINDOW_CLOSE))
+    }
+
+    /// Returns how long it keeps windows, sessions or versions.
+    pub fn retention_ms(&self) -> Option<i64> {
+        self.settings.as_ref()?.ms(Setting::Retention)
     }
 
     pub fn changelog_topic(&self) -> Option<&String> {
