@@ -412,7 +412,8 @@ impl StreamsConfig {
     ///
     /// Under exactly-once, a thread limits the size of its transactions once a commit takes more than an eighth of the
     /// timeout, as under a producer quota. The first transactions after throttling begins can still abort, and later
-    /// commits can take about half the timeout. The limit is removed after 30 timeouts without a slow commit.
+    /// commits can take over half the timeout. If smaller transactions commit no faster, the limit rises again. It is
+    /// removed after 30 timeouts without a slow commit.
     #[doc(alias = "transaction.timeout.ms")]
     pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.transaction_timeout = timeout;
