@@ -162,13 +162,11 @@ fn run(options: &Options) -> ChaosResult<bool> {
         write_between_markers(path, &text)?;
         println!("written to {}", path.display());
     }
-    let violations: usize = outcomes.iter().map(|o| o.violations.len()).sum();
-    if violations > 0
-        && let Some(dir) = env.keep_logs()
-    {
+    let has_failed = outcomes.iter().any(|o| o.failures().next().is_some());
+    if has_failed && let Some(dir) = env.keep_logs() {
         println!("state and logs of the applications are in {}", dir.display());
     }
-    Ok(violations == 0)
+    Ok(!has_failed)
 }
 
 fn minutes(time: Duration) -> f64 {
@@ -268,7 +266,7 @@ fn detects_mutants(app: &Path, options: &Options) -> ChaosResult<bool> {
         }
         if !controls.contains(&(id, first, count)) {
             let outcome = scenario.run_from(&mut env, first, count);
-            let violation = outcome.violations.first();
+            let violation = outcome.failures().next();
             match violation {
                 None => println!("{id} from {first}, {count} times, without a bug: passed"),
                 Some(violation) => println!("{id} from {first} FAILS WITHOUT A BUG: {violation}"),
@@ -333,6 +331,7 @@ fn run_all(
         for violation in &outcome.violations {
             println!("    VIOLATION {violation}");
         }
+        outcome.slow.iter().for_each(|slow| println!("    {slow}"));
         let to_go = rest
             .iter()
             .skip(1)

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -54,8 +54,10 @@ impl ResultsRead {
         }
     }
 
-    pub(super) fn has_all(&self, wanted: &[u64]) -> bool {
-        self.results.iter().zip(wanted).all(|(seen, wanted)| seen >= wanted)
+    /// Returns how many of the `wanted` results have not arrived. Later results of other keys do not change it.
+    pub(super) fn missing(&self, wanted: &[u64]) -> u64 {
+        let of_key = |(seen, wanted): (&u64, &u64)| wanted.saturating_sub(*seen);
+        self.results.iter().zip(wanted).map(of_key).sum()
     }
 
     /// Describes the first six keys that have fewer results than `wanted`.
@@ -70,6 +72,29 @@ impl ResultsRead {
             incomplete_keys.len(),
             incomplete_keys.iter().take(6).cloned().collect::<Vec<_>>().join(", ")
         )
+    }
+}
+
+/// Tells a slow application from a stalled one.
+pub(super) struct Progress {
+    missing: u64,
+    advanced_at: Instant,
+}
+
+impl Progress {
+    pub(super) fn new(missing: u64, now: Instant) -> Self {
+        Self {
+            missing,
+            advanced_at: now,
+        }
+    }
+
+    /// Returns the time since the number of missing results last fell.
+    pub(super) fn stalled_for(&mut self, missing: u64, now: Instant) -> Duration {
+        if missing < self.missing {
+            *self = Self::new(missing, now);
+        }
+        now - self.advanced_at
     }
 }
 
@@ -116,13 +141,13 @@ impl OutputChecker {
 
     /// Waits until key `i` has `wanted[i]` results, for every key. Returns `false` on timeout or after a violation.
     pub(super) fn wait_for(&self, wanted: &[u64], limit: Duration) -> bool {
-        let deadline = std::time::Instant::now() + limit;
+        let deadline = Instant::now() + limit;
         loop {
             let seen = self.seen();
-            if seen.has_all(wanted) {
+            if seen.missing(wanted) == 0 {
                 return true;
             }
-            if !seen.violations.is_empty() || std::time::Instant::now() >= deadline {
+            if !seen.violations.is_empty() || Instant::now() >= deadline {
                 return false;
             }
             drop(seen);
@@ -201,6 +226,18 @@ mod tests {
     fn consecutive_results_pass() {
         let seen = seen(&[("k00", 1), ("k01", 1), ("k00", 2)]);
         assert_eq!((seen.violations.len(), seen.results[0], seen.results[1]), (0, 2, 1));
+    }
+
+    #[test]
+    fn only_a_missing_result_ends_a_stall() {
+        let (start, wanted) = (Instant::now(), [1, 2]);
+        let mut read = seen(&[("k00", 1)]);
+        let mut progress = Progress::new(read.missing(&wanted), start);
+        let stalls = [("k00", 2, 50), ("k01", 1, 100), ("k00", 3, 130)].map(|(key, count, at): (_, i64, _)| {
+            read.check_result(key, Some(&count.to_be_bytes()));
+            progress.stalled_for(read.missing(&wanted), start + Duration::from_secs(at))
+        });
+        assert_eq!(stalls.map(|stall| stall.as_secs()), [50, 0, 30]);
     }
 
     #[test]

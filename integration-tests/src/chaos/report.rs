@@ -22,8 +22,10 @@ pub struct Outcome {
     pub full_count: u64,
     /// The number of results that were compared with the expected results.
     pub compared: u64,
-    /// Descriptions of the violations. Empty if the scenario passed.
+    /// Descriptions of the violations: wrong results or state, and stalls.
     pub violations: Vec<String>,
+    /// Descriptions of the recoveries that gave all results, but took longer than the recovery bound.
+    pub slow: Vec<String>,
     /// The number of harness errors at the start of `violations`. This is the index of the first other violation.
     #[serde(skip)]
     leading_harness_errors: usize,
@@ -75,9 +77,14 @@ impl Outcome {
         }
     }
 
-    /// Returns the first violation that is not a harness error. A mutation test needs one to count a bug as detected.
+    /// Returns the violations, then the slow recoveries. The scenario has passed if there are none.
+    pub fn failures(&self) -> impl Iterator<Item = &String> {
+        self.violations.iter().chain(&self.slow)
+    }
+
+    /// Returns the first failure that is not a harness error. A mutation test needs one to count a bug as detected.
     pub fn app_violation(&self) -> Option<&String> {
-        self.violations.get(self.leading_harness_errors)
+        self.failures().nth(self.leading_harness_errors)
     }
 
     /// Declares `what` as an event that must occur at least once in the scenario, and counts it if it `happened`.
@@ -128,7 +135,7 @@ impl Outcome {
     fn observations(&self) -> String {
         let counted = self.sometimes.iter().chain(&self.variants);
         let mut observations: Vec<String> = counted.map(|(what, n)| format!("{what}: {n}")).collect();
-        observations.extend(self.notes.iter().cloned());
+        observations.extend(self.notes.iter().chain(&self.slow).cloned());
         if self.peak_memory_bytes > 0 {
             observations.push(format!("peak memory {} MiB", self.peak_memory_bytes >> 20));
         }
@@ -195,9 +202,10 @@ pub fn format_report(info: &RunInfo, outcomes: &[Outcome]) -> String {
     let injected: u64 = outcomes.iter().map(|o| o.injected).sum();
     let compared: u64 = outcomes.iter().map(|o| o.compared).sum();
     let violations: usize = outcomes.iter().map(|o| o.violations.len()).sum();
+    let slow: usize = outcomes.iter().map(|o| o.slow.len()).sum();
     let mut text = format!(
         "`{}`: {:.0} minutes, {:.1} % of the full counts.\n{}\n\n\
-         **{} scenarios, {injected} faults, {compared} results compared, {violations} violations.**\n\n{}",
+         **{} scenarios, {injected} faults, {compared} results compared, {violations} violations, {slow} slow recoveries.**\n\n{}",
         info.command,
         info.took.as_secs_f64() / 60.0,
         info.percent,
@@ -298,6 +306,15 @@ mod tests {
             text.contains("it broke") && text.contains("a variant: 1; peak memory 3 MiB"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_slow_recovery_fails_the_scenario_but_is_no_violation() {
+        let mut slow = outcome(&[]);
+        slow.slow.push("slow: 70s".to_owned());
+        assert_eq!(slow.failures().count(), 1);
+        assert!(slow.summary_line().contains("0 violations"));
+        assert!(format_table(&[slow]).contains("| 0 | - | a variant: 1; slow: 70s"));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::feeder::Feeder;
 use super::verify::{Expectation, describe_offsets, verify};
 use super::world::ChaosEnv;
-use super::{ApplicationFailure, checker::OutputChecker};
+use super::{ApplicationFailure, checker::OutputChecker, checker::Progress};
 use super::{ChaosResult, Execution, Outcome, RECOVERY_BOUND};
 use crate::app::{AppEvent, AppOptions, AppProcess};
 use crate::kafka::Access;
@@ -89,8 +89,7 @@ impl Execution<'_> {
         observer.create_topic_with(&format!("{id}-in"), PARTITIONS, &any_time)?;
         observer.create_topic(&format!("{id}-out"), PARTITIONS)?;
         let direct = self.env.server.bootstrap();
-        let mut about = RunHeader::new(Application::Count, format!("{id}, {}", self.outcome.fault), true);
-        about.recovery_bound_ms = u64::try_from(RECOVERY_BOUND.as_millis()).ok();
+        let about = RunHeader::new(Application::Count, format!("{id}, {}", self.outcome.fault), true);
         let history = Arc::new(Recorder::create(&root.join(HISTORY), &about)?);
         let transactional_id = format!("{id}-feeder");
         let transactional_id = options.transactional_input.then_some(transactional_id.as_str());
@@ -171,7 +170,7 @@ impl Execution<'_> {
             let offsets = describe_offsets(&self.env.observer, &app.id);
             let bound = self.env.recovery_bound;
             self.outcome.violation(format!(
-                "not recovered within {bound:?}: results missing in {missing}; {offsets}"
+                "stalled: none of the missing results arrived for {bound:?}, in {missing}; {offsets}"
             ));
         }
         for (index, error) in app.take_exited_instances() {
@@ -183,16 +182,24 @@ impl Execution<'_> {
         Ok(self.outcome.violations.is_empty())
     }
 
-    /// Waits until each key has the `wanted` number of results. Returns the elapsed time, or `None` after a timeout or
-    /// a violation. If a broker's group coordinator has failed, the broker is restarted and the timeout starts again.
+    /// Waits until each key has the `wanted` number of results. Returns the elapsed time, or `None` after a violation
+    /// or if none of them arrives for the recovery bound. A longer wait in all is recorded as slow. If a broker's group
+    /// coordinator has failed, the broker is restarted and the wait starts again.
     fn wait_for_counts(&mut self, app: &TestApp, wanted: &[u64]) -> ChaosResult<Option<Duration>> {
         let bound = self.env.recovery_bound;
         let (mut since, mut restarts) = (Instant::now(), 0);
+        let missing = || app.checker.seen().missing(wanted);
+        let mut progress = Progress::new(missing(), since);
         loop {
-            let remaining = bound.saturating_sub(since.elapsed());
+            let remaining = bound.saturating_sub(progress.stalled_for(missing(), Instant::now()));
             if app.checker.wait_for(wanted, remaining.min(LOG_CHECK_INTERVAL)) {
                 app.history.add(Event::Recovered)?;
-                return Ok(Some(since.elapsed()));
+                let took = since.elapsed();
+                if took > bound {
+                    let slow = format!("slow: all results arrived, but after {took:.0?} instead of {bound:?}");
+                    self.outcome.slow.push(slow);
+                }
+                return Ok(Some(took));
             }
             if remaining.is_zero() || !app.checker.seen().violations.is_empty() {
                 return Ok(None);
@@ -200,6 +207,7 @@ impl Execution<'_> {
             if restarts < MAX_BROKER_RESTARTS && self.restart_failed_brokers()? {
                 restarts += 1;
                 since = Instant::now();
+                progress = Progress::new(missing(), since);
                 app.history.add(Event::Cleared)?;
             }
         }
@@ -244,7 +252,7 @@ impl Execution<'_> {
         let report = check(&History::read(&app.root.join(HISTORY))?);
         let violations = report.violations().iter().take(10).map(ToString::to_string);
         self.outcome.violations.extend(violations);
-        if self.outcome.violations.is_empty() {
+        if self.outcome.failures().next().is_none() {
             self.env.delete_topics_of(&app.id)?;
         }
         Ok(())

@@ -190,9 +190,10 @@ fn check_no_open_transactions(observer: &Observer, expected: &Expectation<'_>, o
     topics.push(format!("{id}-out"));
     let limit = expected.transaction_timeout + SETTLE_LIMIT;
     for topic in topics {
-        let mut open = Vec::new();
+        // If commits are slow, a topic that gets time markers may never be without an open transaction.
+        let (mut open, watermarks) = (Vec::new(), observer.watermarks(&topic)?);
         let all_closed = wait_until(limit, || {
-            open = observer.open_transactions(&topic)?;
+            open = observer.open_transactions_within(&topic, &watermarks)?;
             Ok(open.is_empty())
         })?;
         if !all_closed {

@@ -170,11 +170,15 @@ impl Observer {
 
     /// Returns the partitions in which an open transaction blocks `read_committed` consumers.
     pub fn open_transactions(&self, topic: &str) -> Result<Vec<i32>> {
+        self.open_transactions_within(topic, &self.watermarks(topic)?)
+    }
+
+    /// Like [`Self::open_transactions`], but ignores transactions that began after `watermarks` were read.
+    pub fn open_transactions_within(&self, topic: &str, watermarks: &[(i64, i64)]) -> Result<Vec<i32>> {
         let visible = self.visit(topic, View::Committed, |_| {})?;
-        let ends = self.watermarks(topic)?;
         let held = visible
             .iter()
-            .zip(&ends)
+            .zip(watermarks)
             .zip(0..)
             // Start from the log start offset at least, so that a partition with only deleted records is not reported.
             .filter(|((seen, (first, end)), _)| *first.max(seen) < *end);

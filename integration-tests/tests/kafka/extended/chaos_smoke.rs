@@ -19,7 +19,7 @@ fn kills_bounces_and_lost_responses_cause_no_loss_or_duplicates() {
             .expect("a row of the table");
         let outcome = row.run(&mut env, count);
         println!("{}", outcome.summary_line());
-        violations.extend(outcome.violations.into_iter().map(|v| format!("{id}: {v}")));
+        violations.extend(outcome.failures().map(|v| format!("{id}: {v}")));
     }
     if !violations.is_empty() {
         let kept = env.keep_logs();
