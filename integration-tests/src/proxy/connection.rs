@@ -174,7 +174,7 @@ impl Link {
             let request = frame::read(&mut from).await.ok()?;
             let head = RequestHead::parse(&request)?;
             self.wait_while_blocked(Side::Request, &head.client_id).await;
-            self.shared.stats(|stats| stats.record_request(&head));
+            self.shared.stats(|stats| stats.record_request(&head, request.len()));
             let (action, rule) = self.matching_rule(Side::Request, &head).unzip();
             match action {
                 Some(Action::Drop) => continue,

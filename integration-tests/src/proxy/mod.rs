@@ -129,7 +129,12 @@ impl Proxy {
         self.shared.stats(|stats| stats.seen(api_key))
     }
 
-    /// Resets the counts of [`seen`](Self::seen).
+    /// Returns the size of all requests that the proxy has seen from a client.
+    pub fn request_bytes(&self, client: &str) -> u64 {
+        self.shared.stats(|stats| stats.request_bytes(client))
+    }
+
+    /// Resets the counts of [`seen`](Self::seen) and [`request_bytes`](Self::request_bytes).
     pub fn forget_requests(&self) {
         self.shared.stats(|stats| stats.forget_requests());
     }

@@ -7,12 +7,14 @@ use super::frame::{RequestHead, api};
 #[derive(Debug, Default)]
 pub(super) struct TrafficStats {
     seen: BTreeMap<i16, u64>,
+    bytes_by_client: BTreeMap<String, u64>,
     clients_in_transaction: BTreeSet<String>,
     blocked_frames: BTreeMap<u64, u64>,
 }
 
 impl TrafficStats {
-    pub(super) fn record_request(&mut self, head: &RequestHead) {
+    pub(super) fn record_request(&mut self, head: &RequestHead, bytes: usize) {
+        *self.bytes_by_client.entry(head.client_id.clone()).or_default() += bytes as u64;
         *self.seen.entry(head.api_key).or_default() += 1;
     }
 
@@ -41,7 +43,12 @@ impl TrafficStats {
         self.seen.get(&api_key).copied().unwrap_or_default()
     }
 
+    pub(super) fn request_bytes(&self, client: &str) -> u64 {
+        self.bytes_by_client.get(client).copied().unwrap_or_default()
+    }
+
     pub(super) fn forget_requests(&mut self) {
+        self.bytes_by_client.clear();
         self.seen.clear();
     }
 

@@ -13,6 +13,7 @@ use super::{
     errors::describe,
     partition::{AssignedPartition, NextFetch, UNREACHABLE_AFTER},
     requests::{self, FIRST_VERSION_WITH_DIVERGENCE, FetchPosition, LIST_OFFSETS},
+    session::{FetchSession, Listing, NO_SESSION},
 };
 use crate::{
     connection::Request,
@@ -141,10 +142,8 @@ impl NativeConsumer {
                 .iter()
                 .filter_map(|requested| self.partitions.get(&requested.partition))
         };
-        let (any_end_unknown, all_at_end) = (
-            partitions().any(AssignedPartition::is_log_end_unknown),
-            partitions().all(AssignedPartition::is_at_end),
-        );
+        let any_end_unknown = partitions().any(AssignedPartition::is_log_end_unknown);
+        let all_at_end = requested.iter().all(|requested| requested.is_at_end);
         let avoids_followers = partitions().any(|assigned| assigned.avoids_followers(now));
         let offsets_left = partitions().map(AssignedPartition::offsets_left).max();
         let partition_bytes = self
@@ -159,20 +158,35 @@ impl NativeConsumer {
         } else {
             self.max_wait(node, lane, now)
         };
-        let mut request = requests::fetch(&requested, self.isolation, &self.settings, partition_bytes, wait);
-        request.max_bytes = self.sizes.response_bytes();
-        if avoids_followers {
-            request.rack_id = StrBytes::default();
-        }
         let versions = requests::fetch_versions(&requested);
         let Some(channel) = self.brokers.channel(node, Purpose::Fetch(lane), now) else {
             return false;
         };
-        if channel.api_versions().version(FetchRequest::KEY, versions) < Some(FIRST_VERSION_WITH_DIVERGENCE) {
+        let version = channel.api_versions().version(FetchRequest::KEY, versions).unwrap_or(0);
+        let session = self
+            .sessions
+            .entry((node, lane))
+            .or_insert_with(|| FetchSession::new(now));
+        // While a connection is being replaced, the old one can still have the session's request.
+        let mut session = session.idle_since.is_some().then_some(session);
+        let listing = match &mut session {
+            Some(session) => session.begin(&requested, version, partition_bytes),
+            None => Listing::full(0, NO_SESSION, &requested),
+        };
+        let mut request = requests::fetch(&listing, self.isolation, &self.settings, partition_bytes, wait);
+        request.max_bytes = self.sizes.response_bytes();
+        if avoids_followers {
+            request.rack_id = StrBytes::default();
+        }
+        if version < FIRST_VERSION_WITH_DIVERGENCE {
             requests::clear_epochs(&mut request);
         }
         let keys: Vec<TopicPartition> = requested.iter().map(|requested| requested.partition.clone()).collect();
-        if let Err(error) = channel.request(&request, versions, RequestTag::Fetch(requested), now) {
+        let tag = RequestTag::Fetch(requested, session.is_some().then_some(lane));
+        if let Err(error) = channel.request(&request, versions, tag, now) {
+            if let Some(session) = session {
+                session.finish(None, now);
+            }
             self.brokers.report_error(error);
             return false;
         }
@@ -284,6 +298,8 @@ fn find_leader(
         offset,
         last_epoch: assigned.last_epoch,
         leader_epoch,
+        is_settled: assigned.is_settled,
+        is_at_end: assigned.is_at_end(),
     };
     LeaderLookup::Leader(node, requested)
 }

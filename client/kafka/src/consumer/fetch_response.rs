@@ -12,7 +12,7 @@ use crate::{
 };
 
 const FIRST_VERSION_WITH_LOG_START: i16 = 5;
-const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
+pub(super) const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
 const FIRST_VERSION_WITH_READ_REPLICA: i16 = 11;
 /// The first version with compact lengths and tagged fields.
 const FIRST_FLEXIBLE_VERSION: i16 = 12;
@@ -26,6 +26,7 @@ const DIVERGING_EPOCH: u32 = 0;
 pub(super) struct Response {
     pub(super) throttle_ms: i32,
     pub(super) error: i16,
+    pub(super) session_id: i32,
     pub(super) topics: Vec<Topic>,
 }
 
@@ -54,7 +55,7 @@ pub(super) struct Partition {
 impl Response {
     pub(super) fn read(from: &mut Bytes, version: i16) -> Decoded<Self> {
         let throttle_ms = get_i32(from)?;
-        let (error, _session) = if version < FIRST_VERSION_WITH_SESSIONS {
+        let (error, session_id) = if version < FIRST_VERSION_WITH_SESSIONS {
             (0, 0)
         } else {
             (get_i16(from)?, get_i32(from)?)
@@ -64,6 +65,7 @@ impl Response {
         Ok(Self {
             throttle_ms,
             error,
+            session_id,
             topics,
         })
     }

@@ -12,6 +12,7 @@ mod fetch_sizes;
 mod partition;
 mod requests;
 mod response_handler;
+mod session;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -33,14 +34,18 @@ use self::{
     fetch_sizes::FetchSizes,
     partition::{AssignedPartition, NextFetch},
     requests::FetchPosition,
+    session::FetchSession,
 };
 use crate::{batch::compression::Decompressor, connection::Shared, polled::brokers::Brokers, wire::WireClient};
 
 const BOUNDS_TIMEOUT: Duration = Duration::from_millis(800);
+/// A fetch session is closed if its lane is unused for this long.
+const SESSION_IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// Identifies the request that a response belongs to.
 enum RequestTag {
-    Fetch(Vec<FetchPosition>),
+    /// With the lane, if the request belongs to its session.
+    Fetch(Vec<FetchPosition>, Option<u8>),
     ListOffsets(Vec<FetchPosition>),
 }
 
@@ -64,6 +69,8 @@ pub(crate) struct NativeConsumer {
     other_partitions_ready: bool,
     /// When each fetch connection was last used. The key is the broker ID and the connection's index, or *lane*.
     lane_last_used: FxHashMap<(i32, u8), Instant>,
+    /// The fetch session of each lane.
+    sessions: FxHashMap<(i32, u8), FetchSession>,
     /// The end of the last delay that each broker has imposed. A quota applies to all lanes together.
     throttled_until: FxHashMap<i32, Instant>,
     sizes: FetchSizes,
@@ -93,6 +100,7 @@ impl NativeConsumer {
             needs_requests: false,
             plan_at: Instant::now(),
             lane_last_used: FxHashMap::default(),
+            sessions: FxHashMap::default(),
         }
     }
 
@@ -124,6 +132,22 @@ impl NativeConsumer {
         self.partitions.insert(partition.clone(), assigned);
         self.needs_requests = true;
         self.poll_brokers(None);
+    }
+
+    /// Frees the brokers' slots of these sessions. A broker would keep them until it runs out of slots.
+    fn close_sessions(&mut self, is_unused: impl Fn(&FetchSession) -> bool) {
+        for ((node, _), session) in self.sessions.extract_if(|_, session| is_unused(session)) {
+            if session.id != 0 {
+                let (request, versions) = requests::close_session(session.id);
+                self.brokers.send_detached(node, request, versions);
+            }
+        }
+    }
+}
+
+impl Drop for NativeConsumer {
+    fn drop(&mut self) {
+        self.close_sessions(|_| true);
     }
 }
 
@@ -186,6 +210,7 @@ impl Consumer for NativeConsumer {
         let now = Instant::now();
         if now >= self.report_at {
             self.report_at = now + REPORT_INTERVAL;
+            self.close_sessions(|session| session.idle_since.is_some_and(|since| now >= since + SESSION_IDLE_TIME));
             for (partition, assigned) in &self.partitions {
                 assigned.report_health(partition, &self.failures, now);
             }

@@ -73,6 +73,8 @@ pub(super) struct AssignedPartition {
     /// The leader epoch of the last fetched batch, or -1.
     pub(super) last_epoch: i32,
     pub(super) is_in_flight: bool,
+    /// Whether the last response had no error, and either had records or showed the end of the log.
+    pub(super) is_settled: bool,
     /// The number of responses that had records for this partition. Partitions with fewer come first in a request.
     pub(super) served_count: u64,
     pub(super) not_before: Option<Instant>,
@@ -116,6 +118,7 @@ impl AssignedPartition {
             stop_at: i64::MAX,
             last_epoch: -1,
             is_in_flight: false,
+            is_settled: false,
             served_count: 0,
             not_before: None,
             missing_since: None,
@@ -312,7 +315,7 @@ impl AssignedPartition {
         response: fetch_response::Partition,
         now: Instant,
     ) -> bool {
-        self.is_in_flight = false;
+        (self.is_in_flight, self.is_settled) = (false, false);
         let NextFetch::At(offset) = self.next else { return false };
         if response.error != 0 {
             return self.handle_fetch_error(key, offset, &response, now);
@@ -326,9 +329,7 @@ impl AssignedPartition {
             self.replica = Some((node, now + READ_REPLICA_TTL));
             return false;
         }
-        self.backoff.reset();
-        self.waiting_since = None;
-        self.last_error = None;
+        self.clear_failures();
         let summary = summarize(&response.records);
         let next = summary.next.unwrap_or(offset).max(offset);
         self.first_gap = self.first_gap.or_else(|| first_gap(&response.records, offset));
@@ -354,7 +355,21 @@ impl AssignedPartition {
         self.log_end = Some(end);
         self.high_watermark = Some(response.high_watermark);
         self.end = (next >= end.min(self.stop_at) && !self.is_corrupt).then_some(next);
+        self.is_settled = summary.next.is_some() || self.is_at_end();
         false
+    }
+
+    /// Applies an incremental response that omits the settled partition.
+    pub(super) fn handle_unchanged(&mut self) {
+        // Before the end of the log, the response had no room for its records.
+        (self.is_in_flight, self.is_settled) = (false, self.is_at_end());
+        self.clear_failures();
+    }
+
+    fn clear_failures(&mut self) {
+        self.backoff.reset();
+        self.waiting_since = None;
+        self.last_error = None;
     }
 
     /// Handles a diverging epoch reported for a fetch at `offset`. The log matches the fetched records up to `end`.

@@ -4,6 +4,7 @@ use std::time::Instant;
 use kafka_protocol::{messages::ListOffsetsResponse, protocol::Decodable};
 use millstream_cluster::{Result, TopicPartition};
 use rustc_hash::FxHashMap;
+use uuid::Uuid;
 
 use super::{
     NativeConsumer, RequestTag,
@@ -11,6 +12,7 @@ use super::{
     fetch_response::Response,
     partition::{AssignedPartition, NextFetch},
     requests::FetchPosition,
+    session::Omission,
 };
 use crate::{
     connection::errors::{malformed, retry},
@@ -26,34 +28,36 @@ impl NativeConsumer {
             let known = self.throttled_until.entry(node).or_insert(until);
             *known = until.max(*known);
         }
+        let mut omission = Omission::Unexpected;
         let outcome = match &response.tag {
-            RequestTag::Fetch(requested) => body.and_then(|mut body| {
-                let response = Response::read(&mut body, version).map_err(|_| malformed("Fetch"))?;
-                self.sizes.observe(&response);
-                self.handle_fetch(requested, response, now)
-            }),
+            RequestTag::Fetch(requested, lane) => {
+                let read = |mut body| Response::read(&mut body, version).map_err(|_| malformed("Fetch"));
+                let response = body.and_then(read);
+                if let Some(session) = lane.and_then(|lane| self.sessions.get_mut(&(node, lane))) {
+                    omission = session.finish(response.as_ref().ok(), now);
+                }
+                response.and_then(|response| self.handle_fetch(requested, response, now))
+            }
             RequestTag::ListOffsets(requested) => body.and_then(|mut body| {
                 let response = ListOffsetsResponse::decode(&mut body, version).map_err(|_| malformed("ListOffsets"))?;
                 self.handle_list_offsets(requested, &response, now);
                 Ok(())
             }),
         };
-        let (RequestTag::Fetch(requested) | RequestTag::ListOffsets(requested)) = response.tag;
-        // Retry the partitions that the response did not cover.
+        let (RequestTag::Fetch(requested, _) | RequestTag::ListOffsets(requested)) = response.tag;
+        // Handle the partitions that the response did not cover.
         for requested in &requested {
             if let Some(assigned) =
                 current_assignment(&mut self.partitions, requested).filter(|assigned| assigned.is_in_flight)
             {
-                // A broker responds to a throttled fetch without any partition.
-                if let (Ok(()), Some(until)) = (&outcome, throttled_until) {
-                    assigned.await_quota(until);
-                    continue;
+                match (&outcome, throttled_until, omission) {
+                    // A broker responds to a throttled fetch without any partition.
+                    (Ok(()), Some(until), _) => assigned.await_quota(until),
+                    (_, _, Omission::Unchanged) if assigned.is_settled => assigned.handle_unchanged(),
+                    (_, _, Omission::SessionLost) => assigned.is_in_flight = false,
+                    (Ok(()), ..) => assigned.retry(format!("broker {node}: the response omits the partition"), now),
+                    (Err(error), ..) => assigned.retry(format!("broker {node}: {}", error.message), now),
                 }
-                let reason = outcome
-                    .as_ref()
-                    .err()
-                    .map_or("the response omits the partition", |error| &error.message);
-                assigned.retry(format!("broker {node}: {reason}"), now);
             }
         }
         if let Err(error) = outcome {
@@ -63,28 +67,30 @@ impl NativeConsumer {
     }
 
     fn handle_fetch(&mut self, requested: &[FetchPosition], response: Response, now: Instant) -> Result<()> {
+        self.sizes.observe(&response);
         if response.error != 0 {
             let message = describe("Fetch", response.error);
             return Err(retry(i32::from(response.error), message));
         }
-        let (mut needs_refresh, mut next) = (false, 0);
+        let Some(first) = response.topics.first() else {
+            return Ok(());
+        };
+        // A response identifies topics either by name or by ID, and has the partitions in the order of the session.
+        let has_names = first.name.is_some();
+        let by_key = requested.iter().map(|requested| {
+            let topic = match has_names {
+                true => (Some(&*requested.partition.topic), Uuid::nil()),
+                false => (None, requested.topic_id),
+            };
+            ((topic, requested.partition.partition), requested)
+        });
+        let by_key: FxHashMap<_, _> = by_key.collect();
+        let mut needs_refresh = false;
         for topic in response.topics {
             for partition in topic.partitions {
-                let matches_partition = |requested: &FetchPosition| {
-                    let is_topic = match &topic.name {
-                        Some(name) => **name == *requested.partition.topic,
-                        None => topic.id == requested.topic_id,
-                    };
-                    is_topic && partition.index == requested.partition.partition
-                };
-                // A request may have thousands of partitions, so a search is slow. The response usually keeps their
-                // order, so first try the partition that follows the previous match.
-                let at = Some(next).filter(|at| requested.get(*at).is_some_and(matches_partition));
-                let Some(at) = at.or_else(|| requested.iter().position(matches_partition)) else {
+                let Some(requested) = by_key.get(&((topic.name.as_deref(), topic.id), partition.index)) else {
                     continue;
                 };
-                next = at + 1;
-                let Some(requested) = requested.get(at) else { continue };
                 let Some(assigned) = current_assignment(&mut self.partitions, requested) else {
                     continue;
                 };

@@ -27,7 +27,7 @@ use super::{
     timer::Timer,
 };
 use crate::connection::{
-    Shared,
+    Connection, Request, Shared,
     metadata::{Leader, Topic},
 };
 
@@ -164,6 +164,20 @@ impl<T> Brokers<T> {
             self.waker.wake_by_ref();
         }
         link.channel()
+    }
+
+    /// Sends a request on a connection of its own, and ignores the outcome. It continues if this client is dropped.
+    pub(crate) fn send_detached(&self, node: i32, request: impl Request + Send + Sync + 'static, versions: (i16, i16)) {
+        let Some((host, port)) = self.control.metadata.node(node).cloned() else {
+            return;
+        };
+        // The task keeps the I/O thread alive.
+        let (shared, client_id) = (self.shared.clone(), self.client_id.clone());
+        self.shared.spawn(async move {
+            if let Ok(mut connection) = Connection::open(&shared.settings, &client_id, &host, port).await {
+                let _ = connection.request(&request, versions).await;
+            }
+        });
     }
 
     /// Returns the delays of all clients of the cluster.

@@ -12,7 +12,7 @@ use kafka_protocol::{
     protocol::{Decodable, Encodable, StrBytes},
 };
 
-use super::{listen, read_request};
+use super::{listen, mock_logs::Logs, read_request};
 use crate::cluster::KafkaCluster;
 
 pub(super) const PARTITIONS: i32 = 8;
@@ -23,6 +23,8 @@ pub(super) enum Fault {
     /// A Metadata response with this top-level error code, no brokers, and an unknown topic.
     NoBrokers(i16),
     NoResponse,
+    /// The request takes effect, but the connection closes instead of a response.
+    Disconnect,
     /// The response arrives byte by byte over this time.
     Trickle(Duration),
     /// A response with this throttle time in milliseconds. CreateTopics also fails with THROTTLING_QUOTA_EXCEEDED.
@@ -47,6 +49,7 @@ pub(super) struct State {
     /// Each fault applies to one request.
     pub(super) faults: Vec<(ApiKey, Fault)>,
     pub(super) requests: Vec<(usize, ApiKey)>,
+    pub(super) logs: Logs,
 }
 
 #[derive(Clone, Default)]
@@ -121,9 +124,23 @@ impl Mock {
                     let request = ProduceRequest::decode(&mut request, version).unwrap();
                     state.produce(&request, code, fault).encode(&mut out, version).unwrap();
                 }
+                ApiKey::Fetch => {
+                    let request = FetchRequest::decode(&mut request, version).unwrap();
+                    state
+                        .fetch(node, request, code, fault)
+                        .encode(&mut out, version)
+                        .unwrap();
+                }
                 _ => respond(api, version, code, &mut out),
             }
             drop(state);
+            if fault == Some(Fault::Disconnect) {
+                return Ok(());
+            }
+            if api == ApiKey::Fetch {
+                // Instead of waiting for records.
+                std::thread::sleep(Duration::from_millis(2));
+            }
             if let Some(Fault::Throttle(ms)) = fault.filter(|_| api != ApiKey::Produce) {
                 out[body_at..][..4].copy_from_slice(&ms.to_be_bytes());
             }
@@ -156,20 +173,29 @@ fn name() -> TopicName {
 impl State {
     fn api_versions(&self, code: i16) -> ApiVersionsResponse {
         let offered = (0..50).filter(|key| !self.missing.iter().any(|api| *api as i16 == *key));
-        let api = |key| message!(api_versions_response::ApiVersion, api_key: key, max_version: 13);
+        let max_version = |key| {
+            self.logs
+                .max_version
+                .filter(|_| key == ApiKey::Fetch as i16)
+                .unwrap_or(13)
+        };
+        let api = |key| message!(api_versions_response::ApiVersion, api_key: key, max_version: max_version(key));
         message!(ApiVersionsResponse, api_keys: offered.map(api).collect(), error_code: code)
     }
 
     fn metadata(&self, code: i16, fault: Option<Fault>) -> MetadataResponse {
         use metadata_response::{MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic};
-        let mut topic = message!(MetadataResponseTopic, name: Some(name()), error_code: code);
+        let mut topic =
+            message!(MetadataResponseTopic, name: Some(name()), error_code: code, topic_id: self.logs.topic_id);
         if let Some(Fault::NoBrokers(code)) = fault {
             return message!(MetadataResponse, error_code: code, topics: vec![topic.with_error_code(3)]);
         }
         let leader = BrokerId(self.leader as i32);
         if code == 0 {
             let partition = |index| message!(MetadataResponsePartition, partition_index: index, leader_id: leader);
-            topic.partitions = (0..PARTITIONS).map(partition).collect();
+            topic.partitions = (0..PARTITIONS.max(self.logs.ends.len() as i32))
+                .map(partition)
+                .collect();
         }
         let brokers = (0..).zip(&self.ports).map(|(node, port)| {
             message!(MetadataResponseBroker, node_id: BrokerId(node), host: "127.0.0.1".into(), port: i32::from(*port))
@@ -181,6 +207,14 @@ impl State {
         let found = message!(find_coordinator_response::Coordinator, node_id: BrokerId(self.leader as i32),
             host: "127.0.0.1".into(), port: self.ports[self.leader].into(), error_code: code);
         message!(FindCoordinatorResponse, coordinators: vec![found])
+    }
+
+    fn fetch(&mut self, node: usize, request: FetchRequest, code: i16, fault: Option<Fault>) -> FetchResponse {
+        let is_throttled = matches!(fault, Some(Fault::Throttle(_)));
+        match code {
+            0 => self.logs.fetch(node, node == self.leader, request, is_throttled),
+            _ => message!(FetchResponse, error_code: code),
+        }
     }
 
     fn produce(&mut self, request: &ProduceRequest, code: i16, fault: Option<Fault>) -> ProduceResponse {

@@ -1,8 +1,10 @@
 //! The native clients against a mock cluster on loopback, for faults that a real broker does not produce on demand.
 //! The crate's other tests share some of its helpers.
 mod broker_errors;
+mod fetch_sessions;
 mod java_client;
 mod mock;
+mod mock_logs;
 mod network;
 mod quotas;
 mod security;

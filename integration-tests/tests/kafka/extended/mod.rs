@@ -5,6 +5,7 @@ mod broker_time;
 mod chaos_smoke;
 mod cluster_events;
 mod disorder;
+mod fetch_sessions;
 mod kerberos;
 mod kubernetes;
 mod large_journal_records;
