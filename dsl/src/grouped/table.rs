@@ -6,10 +6,12 @@ use std::{
     sync::Arc,
 };
 
+use millstream_state::StoreKind;
+
 use crate::{
     engine::BoxError,
     operators::{
-        table_aggregate::{FoldFunction, TableFold, table_aggregate},
+        table_aggregate::{FoldFunction, TableFold, sizes_store, table_aggregate},
         table_group_by::{Selector, table_group_by},
     },
     options::{Grouped, Materialized},
@@ -17,11 +19,10 @@ use crate::{
     stream::{Named, SinkOptions, TimestampExtractor, sink_factory, source_factory},
     table::{KTable, emitted::EmittedPlan, view::StoredView},
     topology::{
-        BuilderRef, GraphId, InternalTopic, Operator, SinkTarget, Step, TopicKind, TopologyWriter, UpgradeFrom,
+        BuilderRef, EventTime, GraphId, InternalTopic, Operator, SinkTarget, Step, StoreBuilder, TopicKind,
+        TopologyWriter, UpgradeFrom, keys::KeyFormat,
     },
 };
-
-use super::operator_node::operator_node;
 
 const AGGREGATE: &str = "KTABLE-AGGREGATE-";
 const REDUCE: &str = "KTABLE-REDUCE-";
@@ -40,6 +41,7 @@ pub struct KGroupedTable<K, V> {
     repartitioned: Rc<RefCell<Option<Repartitioned>>>,
     /// The name of the first repartition topic, without its suffix. It also names the store of emitted results.
     first_topic: Rc<OnceCell<Arc<str>>>,
+    deletes_empty: bool,
 }
 impl<K, V> Clone for KGroupedTable<K, V> {
     fn clone(&self) -> Self {
@@ -51,6 +53,7 @@ impl<K, V> Clone for KGroupedTable<K, V> {
             value: self.value.clone(),
             repartitioned: self.repartitioned.clone(),
             first_topic: self.first_topic.clone(),
+            deletes_empty: self.deletes_empty,
         }
     }
 }
@@ -180,11 +183,54 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             value,
             repartitioned: Rc::default(),
             first_topic,
+            deletes_empty: false,
         }
     }
 }
 
+/// Returns the store of the group sizes. It has the keys of the store of `results`, and is lost only together with that.
+fn plan_sizes(results: &StoreBuilder) -> StoreBuilder {
+    let kind = StoreKind::KeyValue { timestamped: false };
+    let mut sizes = StoreBuilder::persistent(sizes_store(&results.spec.name), kind, results.settings.clone());
+    (sizes.spec.backend, sizes.default_backend) = (results.spec.backend, results.default_backend);
+    sizes.spec.logging = results.spec.logging;
+    sizes.keys = results.keys.clone().map(|keys| KeyFormat { value: None, ..keys });
+    sizes
+}
+
 impl<K: 'static, V: 'static> KGroupedTable<K, V> {
+    /// Makes the aggregations that follow delete a group when its last row leaves, and forward a tombstone.
+    ///
+    /// By default, as in Kafka Streams, a group keeps its last result, such as a count of 0, so the store grows with each
+    /// group that has ever existed. A deleted group that gets a row again starts like a new one. A group that has rows is
+    /// never deleted, whatever its result. The subtractor is not called for the last row.
+    ///
+    /// `reduce` and `aggregate` count the rows of each group in a second store, `NAME-group-sizes`. Under at-least-once,
+    /// a repeated update makes that number wrong, like any count. The store of the results cannot be versioned.
+    /// The topology must be exact or have an `EventTime` setting.
+    ///
+    /// A deployment that adds this call to an aggregation with results is rejected, because the sizes of its groups are
+    /// unknown. Give its store a new name, so that it is back-filled from the table. The call can be removed at any time.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let cities = builder.table::<String, String>("homes").group_by(|who, city| (city.clone(), who.clone()));
+    /// cities.delete_empty_groups().count().to_stream().to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe("homes", "ann".to_owned(), Some("Rome".to_owned()))?;
+    /// driver.pipe("homes", "ann".to_owned(), None::<String>)?;
+    /// assert_eq!(driver.read::<String, Option<i64>>("out")?, [("Rome".to_owned(), Some(1)), ("Rome".to_owned(), None)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn delete_empty_groups(&self) -> Self {
+        Self {
+            deletes_empty: true,
+            ..self.clone()
+        }
+    }
     /// Counts the rows of each group.
     ///
     /// ```
@@ -237,6 +283,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             add: step(1),
             subtract: step(-1),
             first: None,
+            size: Some(|count| *count),
         };
         self.add(fold, materialized.into(), AGGREGATE, Some(&count_serde))
     }
@@ -340,6 +387,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             add,
             subtract,
             first: Some(|value| value),
+            size: None,
         };
         self.add(fold, materialized.into(), REDUCE, Some(&self.value))
     }
@@ -451,6 +499,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
                 subtractor(k, v, old.unwrap_or_else(|| start())).map_err(Into::into)
             }),
             first: None,
+            size: None,
         };
         self.add(fold, materialized.into(), AGGREGATE, None)
     }
@@ -472,17 +521,38 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let name = builder.name_consuming_index(explicit_name, prefix);
         if materialized.ttl.is_some() {
             let problem = "an aggregate of a table cannot have a TTL, because rows would later be subtracted from an expired \
-                           result: give the TTL to the table before `group_by`";
+                           result: give the TTL to the table before `group_by`, and call `delete_empty_groups` after it";
             builder.invalid_argument(&store, problem);
         }
-        let planned = materialized.plan_aggregate(&mut builder, &store, Some(&self.key), inherited_value);
+        let deletes_empty = self.deletes_empty;
+        if deletes_empty && materialized.is_versioned() {
+            let problem = "an aggregation with `delete_empty_groups` cannot be versioned, because the deletion of a group \
+                           would hide a later row with an older timestamp";
+            builder.invalid_argument(&store, problem);
+        }
+        let mut planned = materialized.plan_aggregate(&mut builder, &store, Some(&self.key), inherited_value);
         drop(builder);
         let (parent, source) = self.repartition(&store, sink, source);
         let view = StoredView::new(&planned.plan);
         let (plan, send_old) = (planned.plan, view.send_old.clone());
-        let make = move || table_aggregate(fold.clone(), plan.clone(), send_old.get());
-        let node = operator_node(name.clone(), (planned.store, Box::new(make)));
-        let node = self.builder.borrow_mut().add_node(&[parent], node);
+        let sizes = (deletes_empty && fold.size.is_none()).then(|| plan_sizes(&planned.store));
+        planned.store.deletes_empty_groups = deletes_empty;
+        let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            if deletes_empty && writer.event_time == EventTime::default() {
+                let problem = "`delete_empty_groups` needs `StreamsBuilder::exact()` or an `EventTime` setting; otherwise, as in \
+                               Kafka Streams, a table can retract a row that it never had, and its group would be deleted early";
+                writer.invalid_argument(name, problem);
+            }
+            let (operator, factory) = table_aggregate(fold.clone(), plan.clone(), send_old.get(), deletes_empty);
+            writer.add_processor(name, parents, operator, factory);
+            for store in std::iter::once(&planned.store).chain(&sizes) {
+                writer.add_store(store.clone(), std::slice::from_ref(name));
+            }
+        };
+        let node = self
+            .builder
+            .borrow_mut()
+            .add(&[parent], name.clone(), Step::Other, write);
         let sources = Arc::new(BTreeSet::from([source]));
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }

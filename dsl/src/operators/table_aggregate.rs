@@ -1,13 +1,21 @@
 //! One result per group of a table: `count`, `reduce` and `aggregate` with an adder and a subtractor.
 //!
 //! The old value is subtracted first, then the new one is added. The result has the highest timestamp of its updates.
+//!
+//! To delete empty groups, the operator must know their *sizes*, the numbers of their rows. A count is its own size. Other
+//! aggregations have a second store, which maps the key of each group to its size as a big-endian `i64`.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
+use millstream_state::KeyValueStore;
+
 use crate::{
-    engine::{BoxError, ProcessError, ProcessResult, Receiver, Record, TaskContext, port},
-    serde::GroupedChange,
+    engine::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port},
+    serde::{GroupedChange, I64Serde, SharedSerde},
     stream::factory,
-    table::output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
+    table::{
+        encode, faults, getter,
+        output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
+    },
     topology::{Declared, Operator},
 };
 
@@ -27,6 +35,8 @@ pub(crate) struct TableFold<K, V, A> {
     pub(crate) subtract: FoldFunction<K, V, A>,
     /// Set for `reduce`, where the first value of a group becomes its result without a call of `add`.
     pub(crate) first: Option<fn(&V) -> &A>,
+    /// Set for `count`, whose result is the size of its group.
+    pub(crate) size: Option<fn(&A) -> i64>,
 }
 impl<K, V, A> Clone for TableFold<K, V, A> {
     fn clone(&self) -> Self {
@@ -34,14 +44,27 @@ impl<K, V, A> Clone for TableFold<K, V, A> {
             add: self.add.clone(),
             subtract: self.subtract.clone(),
             first: self.first,
+            size: self.size,
         }
     }
+}
+
+/// Returns the name of the store with the group sizes of the aggregation `store`.
+pub(crate) fn sizes_store(store: &str) -> Arc<str> {
+    format!("{store}-group-sizes").into()
+}
+
+/// Where an aggregation that deletes empty groups finds their sizes.
+enum Sizes<A> {
+    InResult(fn(&A) -> i64),
+    Stored(Rc<KeyValueStore>),
 }
 
 struct TableAggregate<K, V, A> {
     node: Arc<str>,
     fold: TableFold<K, V, A>,
     rows: Rows<K, A>,
+    sizes: Option<Sizes<A>>,
     output: Rc<Forwarder<K, A>>,
     scratch: ScratchCell,
     has_warned: Cell<bool>,
@@ -51,11 +74,18 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
     fold: TableFold<K, V, A>,
     plan: RowsPlan<K, A>,
     send_old: bool,
+    deletes_empty: bool,
 ) -> Declared {
     let factory = factory(move |scope| {
         let (rows, output) = plan.open(scope, send_old)?;
         let (node, fold) = (scope.name().clone(), fold.clone());
+        let sizes = match fold.size {
+            _ if !deletes_empty => None,
+            Some(size) => Some(Sizes::InResult(size)),
+            None => Some(Sizes::Stored(getter::key_value(scope, &sizes_store(&plan.store))?)),
+        };
         Ok(port(TableAggregate {
+            sizes,
             node,
             fold,
             rows,
@@ -85,6 +115,50 @@ impl<K, V, A> TableAggregate<K, V, A> {
         error
     }
 
+    /// Updates the size of a group that has this `result`. Returns whether the group is now empty and must be deleted.
+    fn resize(
+        &self,
+        cx: &TaskContext,
+        record: &Record<'_, K, GroupedChange<V>>,
+        key: &[u8],
+        result: Option<&A>,
+    ) -> Result<bool, Box<ProcessError>> {
+        let GroupedChange { new, old } = record.value;
+        let resized = |size: i64| (size - i64::from(old.is_some())).max(0) + i64::from(new.is_some());
+        let store = match &self.sizes {
+            None => return Ok(false),
+            Some(Sizes::InResult(size)) => return Ok(resized(result.map_or(0, size)) == 0),
+            Some(Sizes::Stored(store)) => store,
+        };
+        let (store_error, mut bytes) = (|error| faults::store(&self.node, error), Vec::new());
+        let before = match store.get(key, &mut bytes).map_err(store_error)? {
+            Some(_) => encode::decode(
+                &self.node,
+                store.name(),
+                &(Arc::new(I64Serde) as SharedSerde<i64>),
+                &bytes,
+            )?,
+            // Without transactions, a crash can leave either changelog ahead of the other.
+            None if result.is_none() || cx.defers_deletions() => 0,
+            None => {
+                let message = format!(
+                    "{} has a result from before `delete_empty_groups` was added, so the size of its group is unknown; \
+                     remove that call, or give the store a new name",
+                    self.rows.store.name()
+                );
+                let error = Box::new(ProcessError::new(ProcessErrorKind::Other, &self.node, message));
+                return Err(error.unskippable("a group could be deleted while it has rows"));
+            }
+        };
+        let size = resized(before);
+        if size != before {
+            let (bytes, context) = (size.to_be_bytes(), cx.update_context(record.timestamp, cx.no_headers()));
+            let value = (size > 0).then_some(&bytes[..]);
+            store.put(key, value, record.timestamp, &context).map_err(store_error)?;
+        }
+        Ok(size == 0)
+    }
+
     fn update<'a>(
         &self,
         cx: &TaskContext,
@@ -103,6 +177,10 @@ impl<K, V, A> TableAggregate<K, V, A> {
         };
         let mut timestamp = record.timestamp;
         let GroupedChange { new, old } = record.value;
+        if self.resize(cx, record, key, result.as_ref())? {
+            result = None;
+            timestamp = timestamp.max(stored.unwrap_or(timestamp));
+        }
         if let Some(old) = old
             && result.is_some()
         {

@@ -61,6 +61,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) repeats_output: bool,
     /// Whether the rows are the scores of `top_values`.
     pub(crate) has_scores: bool,
+    /// Whether the rows are the results of a table aggregation with `delete_empty_groups`.
+    pub(crate) deletes_empty_groups: bool,
     /// The serde of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<super::keys::AnySerde>,
 }
@@ -89,6 +91,7 @@ impl StoreBuilder {
             forwards_expiry: false,
             repeats_output: false,
             has_scores: false,
+            deletes_empty_groups: false,
             timer_keys: None,
         }
     }

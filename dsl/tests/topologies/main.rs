@@ -8,6 +8,7 @@ mod default_serdes;
 mod deferred_results;
 mod drawing;
 mod driver;
+mod empty_groups;
 mod handlers;
 mod headers;
 mod naming;

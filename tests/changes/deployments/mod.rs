@@ -1,6 +1,7 @@
 //! Deploys changed versions of an application: each change keeps the state, or is rejected with a remedy that works.
 
 mod dry_run;
+mod empty_groups;
 mod guarantees;
 mod key_fields;
 mod key_fields_and_grace;

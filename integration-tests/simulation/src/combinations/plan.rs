@@ -248,7 +248,7 @@ pub(super) enum Op {
     TableJoin(JoinType),
     ForeignKey { left: bool },
     /// A `group_by` on a table, followed by an aggregation.
-    Regroup { groups: i64 },
+    Regroup { groups: i64, deletes_empty: bool },
     TopN { n: usize, groups: i64 },
     TopValues { n: usize, weights: Weights, ttl: Option<i64> },
     /// A `suppress` with this time limit.

@@ -371,8 +371,30 @@ impl NamedStore<'_> {
                 }
             }
         }
+        found.extend(self.empty_groups_change(before));
         found.extend(self.routing_changes(before));
         found
+    }
+
+    fn empty_groups_change(&self, before: &Store) -> Option<(String, Verdict)> {
+        if before.settings.is_none() || before.deletes_empty_groups == self.store.deletes_empty_groups {
+            return None;
+        }
+        if before.deletes_empty_groups {
+            return Some((format!("{self} no longer deletes empty groups"), Verdict::Compatible));
+        }
+        let mut verdict = self.conflict_verdict(before);
+        if let Verdict::Rejected { loss, remedy, .. } = &mut verdict {
+            let discard = before
+                .changelog_topic()
+                .map(|topic| format!(" and delete the topic {topic}"));
+            *loss = "it cannot tell which of its existing groups are empty".to_owned();
+            *remedy = format!(
+                "give the store a new name{}, so that it is back-filled from its table",
+                discard.unwrap_or_default()
+            );
+        }
+        Some((format!("{self} now deletes empty groups"), verdict))
     }
 
     /// A changed grace period or delay can shift the clocks of downstream operators. Returns the resulting rejections.

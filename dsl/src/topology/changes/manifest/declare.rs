@@ -108,6 +108,7 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
         delays_own_task: delays_own_task(time, nodes, index, store),
         hold_ms: hold_ms(time, nodes, index, others),
         direct_hold_ms: hold_ms(time, nodes, index, direct),
+        deletes_empty_groups: store.deletes_empty_groups,
     }
 }
 

@@ -89,6 +89,9 @@ pub struct Store {
     /// counts the topics upstream of it instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     direct_hold_ms: Option<i64>,
+    /// This is not among the `settings`, because earlier releases could not read it there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    deletes_empty_groups: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

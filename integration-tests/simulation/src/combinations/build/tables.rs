@@ -78,8 +78,14 @@ impl NodeBuilder<'_> {
             Op::TimeLimit(limit) => {
                 wrap_table(table.suppress(Suppressed::until_time_limit(ms(limit), BufferConfig::unbounded())))
             }
-            Op::Regroup { groups } => {
-                BuiltNode::Table(table.group_by(move |k, v| (group(k, v, groups), *v)).aggregate_with(
+            Op::Regroup { groups, deletes_empty } => {
+                let grouped = table.group_by(move |k, v| (group(k, v, groups), *v));
+                let grouped = if deletes_empty {
+                    grouped.delete_empty_groups()
+                } else {
+                    grouped
+                };
+                BuiltNode::Table(grouped.aggregate_with(
                     || 0,
                     move |_, value, all| algebra.add(all, *value),
                     move |_, value, all| algebra.subtract(all, *value),

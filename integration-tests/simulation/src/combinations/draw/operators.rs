@@ -61,7 +61,7 @@ pub(in super::super) const OPERATORS: [(&str, Add); 52] = [
     ("table filter", |g, at| g.add_on_table(Op::TableFilter { modulus: 3 }, at)),
     ("table map", |g, at| { let ttl = g.ttl(); g.add_on_table(Op::TableMap { ttl }, at) }),
     ("table join", |g, at| g.table_join(at)),
-    ("table aggregation", |g, at| g.regroup(at)),
+    ("table aggregation", |g, at| g.regroup(false, at)),
     ("top_n", |g, at| g.top_n(at)),
     ("foreign-key join", |g, at| { let left = g.one_in(2); g.add_on_tables(Op::ForeignKey { left }, at) }),
     ("top_values", |g, at| g.top_values(false, at)),
@@ -84,7 +84,7 @@ pub(in super::super) const OPERATORS: [(&str, Add); 52] = [
 
 /// The operators and shapes that only plans for `StreamsBuilder::exact` have. A repeated one is more likely.
 #[rustfmt::skip]
-pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 12] = [
+pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 13] = [
     ("peek", |g, at| g.stateless(Op::Tap(Tap::Peek), at)),
     ("for_each", |g, at| g.stateless(Op::Tap(Tap::ForEach), at)),
     ("print", |g, at| g.stateless(Op::Tap(Tap::Print), at)),
@@ -97,6 +97,7 @@ pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 12] = [
     ("own results", |g, at| g.meet_own_results(at)),
     ("foreign-key join", |g, at| g.follow_foreign_key_join(at)),
     ("foreign-key join", |g, at| g.follow_foreign_key_join(at)),
+    ("delete_empty_groups", |g, at| g.regroup(true, at)),
 ];
 
 /// The operators that `StreamsBuilder::exact` rejects. Recorded seeds have them too.
@@ -356,10 +357,10 @@ impl Generator<'_> {
         self.add_on_tables(Op::TableJoin(join), at)
     }
 
-    fn regroup(&mut self, at: usize) -> Option<usize> {
+    fn regroup(&mut self, deletes_empty: bool, at: usize) -> Option<usize> {
         let groups = self.pick(&[1, 2, 3]);
-        let sums = self.add_on_table(Op::Regroup { groups }, at)?;
-        if self.node(sums).algebra != Algebra::Sum {
+        let sums = self.add_on_table(Op::Regroup { groups, deletes_empty }, at)?;
+        if deletes_empty || self.node(sums).algebra != Algebra::Sum {
             return Some(sums);
         }
         // Depending on the intermediate updates, an empty group has no row or a row with the sum zero. Drop that row.

@@ -254,7 +254,7 @@ impl Model<'_> {
             for (_, record) in records {
                 (self.lane, self.partition) = (self.lanes[n], self.plan.internal_partition(record.key.id));
                 match self.plan.nodes[n].op {
-                    Op::Regroup { .. } => self.aggregate_group(n, record),
+                    Op::Regroup { deletes_empty, .. } => self.aggregate_group(n, deletes_empty, record),
                     Op::ForeignKey { .. } | Op::TableCopy(_) => self.update_table(n, record, record.new),
                     Op::TopN { n: length, .. } => self.merge_ranking(n, length, record),
                     _ => self.forward(n, record),
@@ -416,7 +416,7 @@ impl Model<'_> {
             Op::Aggregate { .. } => self.aggregate(n, record),
             Op::Count => self.aggregate(n, record.with(1)),
             Op::TableFilter { modulus } => self.filter_table(n, modulus, record),
-            Op::Regroup { groups } => self.regroup(n, groups, record),
+            Op::Regroup { groups, .. } => self.regroup(n, groups, record),
             Op::TopValues { n: length, weights, .. } => self.add_weight(n, (length, weights), record),
             Op::TopN { groups, .. } => self.rank(n, groups, record),
             Op::TimeLimit(limit) => self.suppress(n, limit, record),

@@ -163,12 +163,20 @@ impl Model<'_> {
         }
     }
 
-    pub(super) fn aggregate_group(&mut self, n: usize, change: Record) {
+    /// `logs[0]` holds one record for each row of each group.
+    pub(super) fn aggregate_group(&mut self, n: usize, deletes_empty: bool, change: Record) {
+        let members = &mut self.states[n].logs[0];
+        let is_member = |member: &Record| member.key == change.key;
+        if let Some(index) = change.old.and(members.iter().position(is_member)) {
+            members.remove(index);
+        }
+        members.extend(change.new.map(|_| change));
+        let is_kept = !deletes_empty || members.iter().any(is_member);
         let (algebra, before) = (self.plan.nodes[n].algebra, self.row(n, change.key));
         let rest = before.map(|all| change.old.map_or(all.value(), |old| algebra.subtract(all.value(), old)));
         let new = change.new.map(|new| algebra.add(rest.unwrap_or(0), new)).or(rest);
         let time = before.map_or(change.time, |before| before.time.max(change.time));
-        self.update_table(n, Record { time, ..change }, new);
+        self.update_table(n, Record { time, ..change }, new.filter(|_| is_kept));
     }
 
     /// The first half of `top_n`: sends the update to the row's old group, if that differs, then to its new group.
