@@ -61,7 +61,7 @@ impl DisorderLog {
             });
             let behind = behind.take();
             if need.sorted_within_ms.is_none() {
-                records += behind.records;
+                records += behind.records - behind.late_records;
             }
             source.add(behind, now);
         }

@@ -42,6 +42,8 @@ pub(crate) struct OrderNeed {
 #[derive(Debug, Default)]
 struct Behind {
     records: u64,
+    /// How many of them the task has also counted as later than `max_delay`.
+    late_records: u64,
     max_ms: i64,
     /// The position of the record that was furthest behind.
     furthest: String,
@@ -57,6 +59,8 @@ pub(crate) struct Disorder {
     /// For a pattern, it replaces `highest`.
     highest_by_topic: Option<RefCell<BTreeMap<Rc<str>, i64>>>,
     jumps: Option<Jumps>,
+    /// The timestamp of the last record that the task has counted as late.
+    late_ms: Cell<i64>,
     /// What no [`DisorderLog`] has collected yet.
     behind: RefCell<Behind>,
 }
@@ -69,6 +73,7 @@ impl Disorder {
             highest: Cell::new(UNKNOWN),
             highest_by_topic: is_pattern.then(RefCell::default),
             jumps: cx.exact_rules.is_exact.then(Jumps::default),
+            late_ms: Cell::new(UNKNOWN),
             behind: RefCell::default(),
         }
     }
@@ -102,6 +107,7 @@ impl Disorder {
     pub(super) fn count(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, behind_ms: i64) {
         let mut behind = self.behind.borrow_mut();
         behind.records += 1;
+        behind.late_records += u64::from(self.late_ms.replace(UNKNOWN) == timestamp);
         if behind_ms > behind.max_ms {
             let (topic, hint) = (record.topic.unwrap_or_default(), unit_hint(timestamp));
             behind.max_ms = behind_ms;
@@ -121,6 +127,17 @@ impl TaskGraph {
     pub fn note_sorted_until(&self, source: SourceIndex, time: i64) {
         if let Some(disorder) = self.sorted_disorder(source) {
             disorder.highest.set(disorder.highest.get().max(time));
+        }
+    }
+
+    /// Notes that the next record of a source is already counted as out of order, so that it does not count twice.
+    pub fn note_late(&self, source: SourceIndex, timestamp: i64) {
+        if let Some(disorder) = self
+            .entries
+            .get(source.0 as usize)
+            .and_then(|entry| entry.disorder.as_ref())
+        {
+            disorder.late_ms.set(timestamp);
         }
     }
 

@@ -199,8 +199,10 @@ fn process_buffered(
     graph: &TaskGraph,
     task: &Arc<str>,
 ) -> Result<bool> {
-    if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position)) {
-        source.processed(stamp, head, slack_ms);
+    if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position))
+        && source.processed(stamp, head, slack_ms)
+    {
+        graph.note_late(input.source, head.0);
     }
     if input.journal.is_some() {
         return super::version::process(input, graph, task);

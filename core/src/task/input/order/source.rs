@@ -285,8 +285,9 @@ impl Source {
         Stamp::new(self.observe_timestamp(timestamp), self.origin, offset)
     }
 
+    /// Returns whether the record is counted as late.
     #[inline]
-    pub(super) fn processed(&mut self, stamp: Stamp, (timestamp, offset): (i64, i64), slack_ms: i64) {
+    pub(super) fn processed(&mut self, stamp: Stamp, (timestamp, offset): (i64, i64), slack_ms: i64) -> bool {
         let time = if stamp.time() > self.floor {
             stamp.time()
         } else {
@@ -307,7 +308,9 @@ impl Source {
             self.age_ms = self.age_ms.max(self.wall_ms.saturating_sub(timestamp));
             self.pause = self.pause.max(self.activity.pause);
             self.late_records = (self.late_records.0 + 1, offset);
+            return true;
         }
+        false
     }
 
     /// Returns a `max_delay` in seconds with which the late records would have been in order. The partition is awaited
