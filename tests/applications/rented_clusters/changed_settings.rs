@@ -10,8 +10,13 @@ const MANIFEST: &str = "v1-millstream-manifest";
 
 /// Counts the records in windows, after a repartition.
 fn counts(window: Duration, gate: &Gate) -> Topology {
+    counts_with(EventTime::default(), window, gate)
+}
+
+fn counts_with(event_time: EventTime, window: Duration, gate: &Gate) -> Topology {
     let gate = gate.clone();
     topology(|builder| {
+        builder.event_time(event_time);
         let input = builder.stream::<String, i64>("in").peek(move |_, _| gate.pass());
         let windows = (input.repartition_with(Repartitioned::named("all")).group_by_key())
             .windowed_by(TimeWindows::of(window).grace(days(1)));
@@ -70,7 +75,7 @@ async fn compaction_of_a_repartition_topic_stops_a_running_application() {
 async fn after_the_manifest_has_expired_only_the_previous_version_starts() {
     let (site, time) = (Site::new(FIXED, &["in", "out"]), ago(3 * HOUR));
     let app = || site.app("v1").group_protocol(GroupProtocol::Classic);
-    let topology = |window| counts(hours(window), &Gate::default());
+    let topology = |window| counts_with(EventTime::ordered(), hours(window), &Gate::default());
     site.write("in", &[("a", 1, time)]);
     site.run(app(), topology(1)).await.unwrap();
     set_topic_config(&site.cluster, MANIFEST, "cleanup.policy", "delete");

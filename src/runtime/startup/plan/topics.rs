@@ -137,10 +137,12 @@ fn onset(review: &Review<'_>, found: &Exposure, now_ms: i64) -> Option<i64> {
     (spare_ms >= 0 && old_ms < new_ms).then(|| now_ms.saturating_add(spare_ms))
 }
 
-/// If retention has deleted the manifest, only the version that has run last may start.
+/// If retention has deleted the manifest, only the version that has run last may start. Only an ordered topology records
+/// which that is, because the offset metadata of any other has the large format of Kafka Streams.
 fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> Known {
     let (facts, topic) = (review.cx.facts, manifest::topic(&review.cx.config.application_id));
-    let own = *plan.manifest_mark.insert(ManifestMark::new(review.new, now_ms));
+    let ordering = review.cx.topology.event_time().ordering_slack();
+    plan.manifest_mark = ordering.map(|_| ManifestMark::new(review.new, now_ms));
     let may_have_expired = plan.settings.contains_key(&topic) && matches!(review.stored, StoredManifest::Nothing);
     if !may_have_expired || facts.bounds(&topic)?.all(|(_, range)| range.start == 0) {
         return Ok(());
@@ -148,8 +150,9 @@ fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> 
     let message = format!(
         "retention has deleted the manifest from {topic}, so this start cannot detect a change that the state does not allow"
     );
-    match ManifestMark::latest(facts.offsets()?.values().map(|offset| &*offset.metadata)) {
-        Some(last) if last.agrees_with(own) => {}
+    let last = ManifestMark::latest(facts.offsets()?.values().map(|offset| &*offset.metadata));
+    match last.zip(plan.manifest_mark) {
+        Some((last, own)) if last.agrees_with(own) => {}
         Some(_) if !review.accepts_all() => {
             let error = changed(format!(
                 "{message}, and the stores or topics differ from those of the previous version"
