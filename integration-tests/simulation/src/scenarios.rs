@@ -31,6 +31,8 @@ pub(super) struct SeedRng {
     numbers: Lcg,
     /// If a test depends on the topology that this seed draws, the number of operators that it chooses from.
     pub(super) recorded_operators: Option<usize>,
+    /// The same for the operators that only exact topologies have.
+    pub(super) recorded_exact_operators: Option<usize>,
 }
 
 impl SeedRng {
@@ -38,6 +40,7 @@ impl SeedRng {
         let mut draw = Self {
             numbers: Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT),
             recorded_operators: None,
+            recorded_exact_operators: None,
         };
         draw.next_below(2);
         draw

@@ -75,6 +75,20 @@ const RECORDED_SEEDS: [u64; 14] = [
     4_329_327_036_928,
 ];
 
+/// The first seeds of each mode and `RECORDED_EXACT_SEEDS` choose among this many exact operators.
+const RECORDED_EXACT_OPERATORS: usize = 12;
+const RECORDED_EXACT_SEEDS: [u64; 8] = [
+    4_269_197_493_618,
+    4_329_327_040_544,
+    4_329_327_045_619,
+    // These fail, and must stay reproducible.
+    4_269_197_493_909,
+    4_269_197_493_964,
+    4_277_787_430_488,
+    4_329_327_049_860,
+    4_329_327_050_086,
+];
+
 /// The simulator events that must occur in a large batch of seeds of any mode. Session expiry is not listed, because
 /// at-least-once has no fencing. In that mode, the session of a running instance must therefore never expire.
 pub(super) const REQUIRED_EVENTS: [&str; 2] = ["record restored", "all instances killed"];
@@ -255,6 +269,8 @@ impl Combination {
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         draw.recorded_operators = mode.recorded_operators(seed);
+        let is_recorded = seed - mode.first_seed() < RECORDED_PER_MODE || RECORDED_EXACT_SEEDS.contains(&seed);
+        draw.recorded_exact_operators = is_recorded.then_some(RECORDED_EXACT_OPERATORS);
         let mut follower = None;
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),

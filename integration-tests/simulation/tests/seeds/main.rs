@@ -292,7 +292,7 @@ fn an_input_precedes_its_own_results_in_a_repartition_topic() {
     run_without_failure(4_329_327_036_928..4_329_327_036_929);
 }
 
-/// Runs a seed that is not recorded, so that a new operator in the generator can change its topology.
+/// Runs a seed whose topology can change with a new operator in the generator.
 fn run_with_operator(seed: u64, operator: &str) {
     let combination = Combination::with_operator(seed, operator).expect("the seed should still draw the operator");
     if let Err(violation) = combination.run(false) {

@@ -273,7 +273,9 @@ impl<'a> Generator<'a> {
         let choices: &[_] = match recorded {
             _ if self.is_exact() && self.one_in(19) => &operators::REJECTED_OPERATORS,
             Some(count) => &OPERATORS[..count],
-            None if self.is_exact() && self.one_in(4) => &EXACT_OPERATORS,
+            None if self.is_exact() && self.one_in(4) => {
+                &EXACT_OPERATORS[..self.draw.recorded_exact_operators.unwrap_or(EXACT_OPERATORS.len())]
+            }
             None => &OPERATORS,
         };
         let ((name, add), nodes) = (self.pick(choices), self.plan.nodes.len());
