@@ -90,7 +90,7 @@ fn a_record_that_fits_its_source_only_compressed_or_only_just_reaches_a_follower
 }
 
 #[test]
-fn a_record_without_room_in_the_journal_counts_in_no_version() {
+fn a_journal_with_a_lower_limit_than_its_source_is_raised_and_takes_the_record() {
     for client in [Client::Native, Client::Rdkafka] {
         let totals = totals(
             client,
@@ -98,6 +98,6 @@ fn a_record_without_room_in_the_journal_counts_in_no_version() {
             Some("20000"),
             &[noise(10), noise(90_000), noise(1_000)],
         );
-        assert_eq!(totals, [10, 1_010, 1_011], "{client:?}");
+        assert_eq!(totals, [10, 90_010, 91_010, 91_011], "{client:?}");
     }
 }
