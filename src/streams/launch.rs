@@ -13,7 +13,7 @@ use crate::{
     client::Progress,
     clock::{Clock, unthrottled},
     cluster::{Admin, Cluster},
-    config::StreamsConfig,
+    config::{KAFKA_SESSION_TIMEOUT, StreamsConfig},
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
     handle::{Running, StreamsHandle},
@@ -254,8 +254,9 @@ impl KafkaStreams {
 
 fn join_timeout(config: &StreamsConfig) -> Duration {
     match config.group.is_classic() {
-        // A classic join waits for all members, including a killed one until its session expires.
-        true => config.startup_timeout + config.group.session_timeout(),
+        // A classic join waits for all members, including a killed one until its session expires. The default of an
+        // exact topology is shorter, but that member may run an earlier version, or the brokers may have rejected it.
+        true => config.startup_timeout + config.group.session_timeout.unwrap_or(KAFKA_SESSION_TIMEOUT),
         false => config.startup_timeout,
     }
 }
