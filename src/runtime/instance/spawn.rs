@@ -186,11 +186,11 @@ impl Instance {
     /// Requests a stop within `timeout`, when other instances are ready for the tasks. Returns false if this instance
     /// does not wait for that.
     pub(crate) fn hand_over(&self, timeout: Duration) -> bool {
-        self.controls
-            .handover
-            .as_ref()
-            .map(|control| control.send(ToControl::HandOver(timeout)))
-            .is_some()
+        let Some(control) = &self.controls.handover else {
+            return false;
+        };
+        control.send(ToControl::HandOver(timeout));
+        true
     }
 
     pub(crate) fn request_stop(&self, remains_in_group: bool) {

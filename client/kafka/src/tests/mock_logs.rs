@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::batch::tests::batch;
 
-/// A partition of a session, with the high watermark that the client was last told.
+/// A partition of a session, with the high watermark that the mock last reported for it.
 struct Cached {
     topic_id: Uuid,
     request: FetchPartition,
@@ -63,8 +63,8 @@ impl Logs {
         for cached in session.partitions.iter_mut().filter(|_| !is_throttled) {
             let data = self.read(cached, is_leader, &mut room);
             let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
-            let told = std::mem::replace(&mut cached.high_watermark, data.high_watermark);
-            if is_full || has_records || data.error_code != 0 || told != data.high_watermark {
+            let reported = std::mem::replace(&mut cached.high_watermark, data.high_watermark);
+            if is_full || has_records || data.error_code != 0 || reported != data.high_watermark {
                 let topic = FetchableTopicResponse::default().with_topic(TopicName("t".into()));
                 topics.push(topic.with_topic_id(cached.topic_id).with_partitions(vec![data]));
             }
