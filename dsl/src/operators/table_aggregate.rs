@@ -57,7 +57,7 @@ pub(crate) fn sizes_store(store: &str) -> Arc<str> {
 /// Where an aggregation that deletes empty groups finds their sizes.
 enum Sizes<A> {
     InResult(fn(&A) -> i64),
-    Stored(Rc<KeyValueStore>),
+    Stored(Rc<KeyValueStore>, SharedSerde<i64>),
 }
 
 struct TableAggregate<K, V, A> {
@@ -82,7 +82,10 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
         let sizes = match fold.size {
             _ if !deletes_empty => None,
             Some(size) => Some(Sizes::InResult(size)),
-            None => Some(Sizes::Stored(getter::key_value(scope, &sizes_store(&plan.store))?)),
+            None => Some(Sizes::Stored(
+                getter::key_value(scope, &sizes_store(&plan.store))?,
+                Arc::new(I64Serde),
+            )),
         };
         Ok(port(TableAggregate {
             sizes,
@@ -125,19 +128,14 @@ impl<K, V, A> TableAggregate<K, V, A> {
     ) -> Result<bool, Box<ProcessError>> {
         let GroupedChange { new, old } = record.value;
         let resized = |size: i64| (size - i64::from(old.is_some())).max(0) + i64::from(new.is_some());
-        let store = match &self.sizes {
+        let (store, serde) = match &self.sizes {
             None => return Ok(false),
             Some(Sizes::InResult(size)) => return Ok(resized(result.map_or(0, size)) == 0),
-            Some(Sizes::Stored(store)) => store,
+            Some(Sizes::Stored(store, serde)) => (store, serde),
         };
         let (store_error, mut bytes) = (|error| faults::store(&self.node, error), Vec::new());
         let before = match store.get(key, &mut bytes).map_err(store_error)? {
-            Some(_) => encode::decode(
-                &self.node,
-                store.name(),
-                &(Arc::new(I64Serde) as SharedSerde<i64>),
-                &bytes,
-            )?,
+            Some(_) => encode::decode(&self.node, store.name(), serde, &bytes)?,
             // Without transactions, a crash can leave either changelog ahead of the other.
             None if result.is_none() || cx.defers_deletions() => 0,
             None => {
