@@ -4,12 +4,13 @@ use millstream::{
     versions::internal::{journal_topic, results_topic, rows_topic},
 };
 
-/// Returns whether the name is that of a changelog, repartition, foreign-key subscription, history, positions or
-/// manifest topic of the application.
+/// Returns whether the name is that of a changelog, repartition, foreign-key subscription, history, positions,
+/// progress or manifest topic of the application.
 pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
     let name = topic.strip_prefix(application).filter(|name| name.starts_with('-'));
     topic == manifest::topic(application)
         || topic == HistoryPlan::positions_topic(application)
+        || topic == manifest::progress_topic(application)
         || is_history(application, topic)
         || is_of_version(application, topic)
         || name.is_some_and(|name| is_changelog(name) || name.ends_with("-repartition") || is_subscription(name))

@@ -122,6 +122,16 @@ pub enum TopologyChanges {
     Always,
 }
 
+/// The constants of ordering. The simulator varies them, so that small topologies behave like large ones.
+#[derive(Clone, Copy)]
+pub(crate) struct OrderLimits {
+    pub(crate) uses_progress_topic: bool,
+    /// A repartition topic with no more partitions gets markers, which take fewer round trips than reports.
+    pub(crate) marker_partitions: i32,
+    /// How far a thread may write ahead of the slowest reader of a repartition topic.
+    pub(crate) bytes_ahead: usize,
+}
+
 /// The settings of an application. [`StreamsConfig::new`] creates the defaults; [`StreamsConfig::validate`] and `start`
 /// check the result.
 #[derive(Clone)]
@@ -138,6 +148,7 @@ pub struct StreamsConfig {
     pub(crate) state_cleanup_delay: Duration,
     pub(super) memory: Memory,
     pub(crate) buffered_records: usize,
+    pub(crate) order_limits: OrderLimits,
     pub(crate) max_task_idle: Option<Duration>,
     pub(crate) transaction_timeout: Duration,
     pub(crate) rebalance_timeout: Duration,
@@ -191,6 +202,11 @@ impl StreamsConfig {
             state_cleanup_delay: Duration::from_secs(600),
             memory: Memory::default(),
             buffered_records: 1000,
+            order_limits: OrderLimits {
+                uses_progress_topic: true,
+                marker_partitions: 16,
+                bytes_ahead: 32 << 20,
+            },
             max_task_idle: Some(Duration::ZERO),
             transaction_timeout: Duration::from_secs(10),
             rebalance_timeout: Duration::from_secs(300),
@@ -714,6 +730,10 @@ impl StreamsConfig {
             true => Isolation::ReadCommitted,
             false => Isolation::ReadUncommitted,
         }
+    }
+
+    pub(crate) fn reports_progress(&self, topology: &crate::dsl::topology::Topology) -> bool {
+        self.exactly_once() && self.order_limits.uses_progress_topic && !topology.order_plan().lanes.is_empty()
     }
 
     pub(crate) fn exactly_once(&self) -> bool {

@@ -229,7 +229,10 @@ impl Instance {
             topology: self.topology.clone(),
             config: config.clone(),
         };
-        let (startup, executor) = self.startup(&version, Arc::new(self.cluster.clone()), now_us, plan)?;
+        let (mut startup, executor) = self.startup(&version, Arc::new(self.cluster.clone()), now_us, plan)?;
+        if plan.varies_order_limits && config.reports_progress(&self.topology) {
+            lock(&self.world).vary_order_limits(&mut startup.config);
+        }
         let mut admin = self.cluster.admin(&client_id(config))?;
         let now = Rc::new(Cell::new(local_time(now_us, now_us, self.clock_error_ms())));
         self.lifecycle = Lifecycle::Starting(Box::new(Starting {

@@ -67,6 +67,7 @@ pub(super) struct Plan {
     pub(super) sorted: bool,
     /// Whether the input continues while a deployment or a promotion waits.
     pub(super) has_steady_input: bool,
+    pub(super) varies_order_limits: bool,
     /// How long the run continues after all input is processed.
     pub(super) settling: Duration,
     /// The time that user functions take for each record during the fault period.
@@ -161,6 +162,7 @@ impl Simulator {
                 cut_off_commits: false,
                 sorted: false,
                 has_steady_input: false,
+                varies_order_limits: false,
                 settling: Duration::ZERO,
                 record_cost: Duration::ZERO,
                 adapters: None,
@@ -364,6 +366,15 @@ impl Simulator {
     #[must_use]
     pub fn with_steady_input(mut self) -> Self {
         self.plan.has_steady_input = true;
+        self
+    }
+
+    /// Lets a few records on a few partitions meet reported promises, back-pressure and instances without the progress
+    /// topic. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn vary_order_limits(mut self) -> Self {
+        self.plan.varies_order_limits = true;
         self
     }
 

@@ -99,6 +99,8 @@ pub(super) struct World {
     pub(super) blocked_us: u64,
     /// Whether producers retry EndTxn internally, as librdkafka does.
     pub(super) clients_retry: bool,
+    /// The value of `OrderLimits::marker_partitions` in all instances, once it is drawn.
+    marker_partitions: Option<i32>,
     /// The messages in flight, by the due time of their next stage and then by a sequence number.
     messages: BTreeMap<(u64, u64), InFlight>,
     sent: u64,
@@ -124,10 +126,25 @@ impl World {
             denied_at_us: vec![None; instances],
             blocked_us: 0,
             clients_retry: false,
+            marker_partitions: None,
             messages: BTreeMap::new(),
             sent: 0,
             last_arrivals: BTreeMap::new(),
         }
+    }
+
+    /// Draws the limits for one start of an instance.
+    pub(super) fn vary_order_limits(&mut self, config: &mut crate::StreamsConfig) {
+        let (limits, random) = (&mut config.order_limits, &mut self.random);
+        let drawn = if random.chance(750) {
+            0
+        } else {
+            limits.marker_partitions
+        };
+        limits.marker_partitions = *self.marker_partitions.get_or_insert(drawn);
+        limits.bytes_ahead = random.log_uniform(256, 65_536) as usize;
+        // The others behave like an earlier release.
+        limits.uses_progress_topic = random.chance(900);
     }
 
     pub(super) fn count_event(&mut self, what: &'static str) {

@@ -195,7 +195,7 @@ fn known_topics(
         known.extend(offsets.map(|o| o.partition.topic.to_string()));
     }
     known.extend(reset_args.internal_topic.iter().cloned());
-    known.insert(manifest::topic(name));
+    known.extend([manifest::topic(name), manifest::progress_topic(name)]);
     if found.topology.is_none() {
         // Only committed offsets show the input topics of a classic group, and offsets expire. So trust `--topic-from`.
         let named = options.topic_from.iter().map(|(topic, _)| topic.clone());

@@ -134,7 +134,12 @@ impl Proxy {
         self.shared.stats(|stats| stats.request_bytes(client))
     }
 
-    /// Resets the counts of [`seen`](Self::seen) and [`request_bytes`](Self::request_bytes).
+    /// Returns the number and the size of all requests that the proxy has seen.
+    pub fn totals(&self) -> (u64, u64) {
+        self.shared.stats(|stats| stats.totals())
+    }
+
+    /// Resets the counts of requests and their bytes.
     pub fn forget_requests(&self) {
         self.shared.stats(|stats| stats.forget_requests());
     }

@@ -47,6 +47,10 @@ impl TrafficStats {
         self.bytes_by_client.get(client).copied().unwrap_or_default()
     }
 
+    pub(super) fn totals(&self) -> (u64, u64) {
+        (self.seen.values().sum(), self.bytes_by_client.values().sum())
+    }
+
     pub(super) fn forget_requests(&mut self) {
         self.bytes_by_client.clear();
         self.seen.clear();

@@ -37,6 +37,7 @@ pub(in crate::runtime) enum Kind {
     History,
     Manifest,
     Positions,
+    Progress,
     Journal,
     Rows,
     Results,
@@ -126,6 +127,17 @@ impl Topic {
             ("segment.ms", "3600000"),
         ];
         Self::new(Kind::Positions, &HistoryPlan::positions_topic(owner), config, &settings)
+    }
+
+    /// It is read from its end, so it works with any settings. These keep it small.
+    pub(in crate::runtime) fn progress(config: &StreamsConfig) -> Self {
+        let settings = [(POLICY, "delete"), (RETENTION, "3600000"), ("segment.ms", "14400000")];
+        Self::new(
+            Kind::Progress,
+            &manifest::progress_topic(&config.application_id),
+            config,
+            &settings,
+        )
     }
 
     /// The journal of a table keeps the last row of each key beyond the retention.
@@ -272,6 +284,7 @@ impl Topic {
 
     fn requires(&self, name: &str) -> bool {
         match name {
+            _ if self.kind == Kind::Progress => false,
             POLICY | RETENTION => true,
             RETENTION_BYTES => self.has_policy("delete"),
             LAG => self.uncompacted_ms() > 0,

@@ -111,7 +111,7 @@ impl Settings {
         };
         findings
             .into_iter()
-            .filter(|(.., is_found)| *is_found)
+            .filter(|(.., is_found)| *is_found && topic.kind != super::Kind::Progress)
             .map(exposure)
             .collect()
     }

@@ -130,7 +130,14 @@ impl Checker {
         let mut written = BTreeSet::from_iter(
             offsets.map(|offset| format!("the offset {} of {:?}", offset.offset, offset.partition)),
         );
-        for topic in self.cluster.topics() {
+        // The last report of a stopped instance may still be in flight.
+        let progress = crate::dsl::topology::manifest::progress_topic("");
+        for topic in self
+            .cluster
+            .topics()
+            .into_iter()
+            .filter(|topic| !topic.ends_with(&progress))
+        {
             for partition in self.partitions(&topic)? {
                 let (_, end) = self.bounds(&partition, Isolation::ReadUncommitted)?;
                 written.insert(format!("{topic}-{}@{end}", partition.partition));

@@ -23,6 +23,7 @@ mod placement;
 mod rejections;
 mod requests;
 mod retractions;
+mod scale;
 mod sequential;
 mod sessions;
 mod shared_outputs;

@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, built_program, cargo_on_workspace, program_for_comparisons};
+use crate::{test_programs::Build, workspace};
 
 const WITH_KAFKA_STREAMS: &[Need] = &[
     Need::Compiler,
@@ -72,6 +73,8 @@ enum Benchmark {
     },
     /// A replay of rolling features compared with DuckDB's window functions, from Parquet to Parquet.
     Replay(ForwardedArguments),
+    /// The traffic of `exact()` and `new()` with many partitions, and their pauses while instances start and stop.
+    Scale(ForwardedArguments),
     /// The best and median time of each kind of operator.
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
@@ -104,6 +107,12 @@ pub(crate) fn run(options: &Options) -> Result {
             run::run(program_for_comparisons("queries")?.args(arguments))
         }
         Some(Benchmark::Replay(ForwardedArguments { arguments })) => replay::run(arguments),
+        Some(Benchmark::Scale(ForwardedArguments { arguments })) => {
+            prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
+            // It counts and waits, so the build of the tests is fast enough.
+            let build = Build::of(workspace::test_build("build", &[]).args(["--bin=apps", "--examples"]))?;
+            run::run(build.binary("apps")?.arg("scale").args(arguments))
+        }
         Some(Benchmark::Operators(options)) => operators::run(options),
         Some(Benchmark::Instructions(options)) => instructions::run(options),
         Some(Benchmark::Ordering(options)) => ordering::run(options),

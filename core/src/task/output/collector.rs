@@ -92,14 +92,26 @@ impl TaskCollector {
         }
     }
 
-    /// Writes a value to every partition of a sink.
-    pub(crate) fn broadcast(&self, sink: usize, value: &[u8]) -> Result<(), ClusterError> {
+    pub(crate) fn sink_name(&self, sink: usize) -> &Arc<str> {
+        &self.sinks[sink].name
+    }
+
+    /// Writes a value to some partitions of a sink, or to all.
+    pub(crate) fn broadcast(&self, sink: usize, partitions: Option<&[i32]>, value: &[u8]) -> Result<(), ClusterError> {
         let target = &self.sinks[sink];
         let topic = self.output.resolve(&target.resolved, &target.name)?;
-        (0..topic.partitions).try_for_each(|partition| {
+        let send = |partition| {
             let record = ProducerRecord::new(topic.handle, partition, None, Some(value));
             self.output.send(&target.name, &record)
-        })
+        };
+        match partitions {
+            Some(partitions) => partitions
+                .iter()
+                .copied()
+                .filter(|n| *n < topic.partitions)
+                .try_for_each(send),
+            None => (0..topic.partitions).try_for_each(send),
+        }
     }
 
     /// Writes a record without a key to a partition that the task reads.
@@ -225,7 +237,7 @@ impl Collector for TaskCollector {
                 topic: topic.handle,
                 partition,
                 key: record.key,
-                value: stamped.as_deref().map(Vec::as_slice).or(record.value),
+                value: stamped.as_ref().map(|(_, value)| value.as_slice()).or(record.value),
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
@@ -238,6 +250,9 @@ impl Collector for TaskCollector {
                 return withholding.send(self, self.task.partition, (&target.name, partition), &record);
             }
             self.output.send_to_sink(&target.name, &outgoing)?;
+            if let Some((writer, _)) = &stamped {
+                writer.count_sent(self.stamper.current(), outgoing.payload_bytes());
+            }
             if let SinkTopic::Dynamic(name) = record.topic {
                 self.output.count_if_dead_letter(name);
             }

@@ -18,8 +18,10 @@ pub(crate) struct SinkWriter {
     id: WriterId,
     /// Indices into the lanes of the order plan.
     lanes: Vec<usize>,
-    /// The stamp and the time of the last marker.
+    /// The stamp and the time of the last promise.
     promised: Cell<(Stamp, i64)>,
+    /// The last stamp and the size of the records that back-pressure has not counted yet.
+    sent: Cell<(Stamp, usize)>,
 }
 
 impl SinkWriter {
@@ -37,6 +39,15 @@ impl SinkWriter {
 
     pub(crate) fn set_promised(&self, promise: Stamp, time: i64) {
         self.promised.set((promise, time));
+    }
+
+    #[inline]
+    pub(super) fn count_sent(&self, stamp: Stamp, bytes: usize) {
+        self.sent.update(|(_, sum)| (stamp, sum + bytes));
+    }
+
+    pub(crate) fn take_sent(&self, min_bytes: usize) -> Option<(Stamp, usize)> {
+        (self.sent.get().1 >= min_bytes).then(|| self.sent.take())
     }
 }
 
@@ -66,6 +77,7 @@ impl Stamper {
                 },
                 lanes: writer.lanes.clone(),
                 promised: Cell::default(),
+                sent: Cell::default(),
             });
             writers.collect()
         });
@@ -106,9 +118,13 @@ impl Stamper {
         self.current.set((lane, stamp));
     }
 
-    /// Returns the value with its stamp appended, or `None` if the topic is not ordered.
+    /// Returns the writer and the value with its stamp appended, or `None` if the topic is not ordered.
     #[inline]
-    pub(super) fn stamp(&self, topic: SinkTopic<'_>, value: Option<&[u8]>) -> Option<RefMut<'_, Vec<u8>>> {
+    pub(super) fn stamp(
+        &self,
+        topic: SinkTopic<'_>,
+        value: Option<&[u8]>,
+    ) -> Option<(&SinkWriter, RefMut<'_, Vec<u8>>)> {
         let SinkTopic::Static(SinkIndex(sink)) = topic else {
             return None;
         };
@@ -120,7 +136,7 @@ impl Stamper {
             // Downstream tasks then place the record right after this writer's previous record.
             None => (writers.first()?, Stamp::default()),
         };
-        Some(self.encode(writer.id, stamp, Content::Value(value)))
+        Some((writer, self.encode(writer.id, stamp, Content::Value(value))))
     }
 
     pub(crate) fn encode(&self, writer: WriterId, stamp: Stamp, content: Content<'_>) -> RefMut<'_, Vec<u8>> {

@@ -83,7 +83,9 @@ impl Task {
             self.committed.had_work()
         });
         let ordered = self.inputs.ordered();
-        let mut has_written = ordered.map_or(Ok(false), |(order, inputs)| order.log_checkpoints(inputs, &self.logs))?;
+        let mut has_written = ordered.map_or(Ok(false), |(order, inputs)| {
+            order.log_checkpoints(inputs, &self.logs, self.ops.dirty)
+        })?;
         // A promotion may be writing to a changelog. The checkpoint must not pass its records.
         if !self.is_frozen() {
             has_written |= self.time.log_clocks(&self.ops, self.committed.stores(), wall_ms)?;

@@ -6,12 +6,15 @@ use super::Task;
 use crate::{
     clock::Now,
     cluster::{Consumer, TopicPartition},
-    dsl::engine::Topology,
+    dsl::engine::{Stamp, Topology},
     error::{Error, ErrorKind, Result},
     task::{
         input::{
             Input,
-            order::{BlockedTask, ChunkStore, Horizon, IdleCheck, OrderProgress, version::Instruction},
+            order::{
+                BlockedTask, ChunkStore, Horizon, IdleCheck, MarkerTargets, OrderProgress, Promise, ReportedPromises,
+                SendLimit, version::Instruction,
+            },
         },
         output::TaskCollector,
     },
@@ -106,7 +109,42 @@ impl Task {
 
     /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
     pub fn send_markers(&mut self) -> Result<bool> {
-        (self.inputs.order()).map_or(Ok(false), |order| order.send_markers(&mut self.ops))
+        self.send_promises(&MarkerTargets::new())
+    }
+
+    /// Like [`send_markers`](Self::send_markers), but only for `targets`. The caller reports [`promises`](Self::promises) to the others.
+    pub fn send_promises(&mut self, targets: &MarkerTargets) -> Result<bool> {
+        (self.inputs.order()).map_or(Ok(false), |order| order.send_promises(&mut self.ops, targets))
+    }
+
+    /// Returns the promises that were sent last, with their topics. They hold once the task has committed.
+    pub fn promises(&self) -> impl Iterator<Item = (&Arc<str>, Promise)> {
+        self.inputs.order().into_iter().flat_map(|order| order.promises())
+    }
+
+    /// Takes promises from the progress topic, before [`follow`](Self::follow). Returns whether that may have released a record.
+    pub fn follow_reports(&mut self, reports: &BTreeMap<TopicPartition, ReportedPromises>) -> bool {
+        (self.inputs.ordered()).is_some_and(|(order, inputs)| order.follow_reports(inputs, reports))
+    }
+
+    /// Returns the index of each lane in the order plan, and the stamp below which it has processed everything.
+    pub fn lane_promises(&self) -> impl Iterator<Item = (usize, Stamp)> {
+        self.inputs.order().into_iter().flat_map(|order| order.lane_promises())
+    }
+
+    /// Returns the last stamp and the size of what was sent to each ordered topic since the last result, if that is `min_bytes` or more.
+    pub fn take_sent(&self, min_bytes: usize) -> impl Iterator<Item = (&Arc<str>, (Stamp, usize))> {
+        self.inputs
+            .order()
+            .into_iter()
+            .flat_map(move |order| order.take_sent(min_bytes))
+    }
+
+    /// Gives each lane the lowest limit of the topics that it writes.
+    pub fn limit_lanes(&mut self, limit_of: impl Fn(&str) -> Option<SendLimit>) {
+        if let Some((order, _)) = self.inputs.ordered() {
+            order.limit_lanes(limit_of);
+        }
     }
 
     /// Makes `send_markers` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if

@@ -178,7 +178,8 @@ impl Case<'_> {
             Some(nodes) => Simulator::new(config(plan), build::earlier_topology(plan, nodes, origin)?)
                 .deploy(millis(faults_end_ms / 4 + draw.next_below(faults_end_ms / 2)), topology),
             None => Simulator::new(config(&versions[0]), topology),
-        };
+        }
+        .vary_order_limits();
         let mut at_ms = 0;
         if let Some(change) = &plan.change {
             for (number, version) in versions.iter().enumerate().skip(1) {

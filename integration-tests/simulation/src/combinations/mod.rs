@@ -174,6 +174,9 @@ impl Mode {
         match self {
             Self::Ordered => &[
                 "PromisePassesDueWork",
+                "PromiseWithoutEndOffset",
+                "PromiseAtStableOffset",
+                "PromiseBeforeCommit",
                 "DueWorkKeepsLastStamp",
                 "DueWorkOvertakesCalls",
                 "HoldIgnored",

@@ -2,7 +2,7 @@
 //!
 //! Suppose that some task has seen a record with time T. Producers are assumed to lag by at most `max_delay`, so after
 //! that delay all records up to T are in their partitions. The horizon is then T, with the end offsets at that moment.
-//! Tasks share the highest time they have seen through their offset metadata. The order thus depends neither on the
+//! Instances share the highest time they have seen (`progress`). The order thus depends neither on the
 //! instances' clocks nor on the age of the data, and an unreadable partition is never mistaken for an idle one.
 //!
 //! In an exact topology a time counts only once the wall clock has reached it, so that a fast clock makes no other record late.
@@ -10,7 +10,9 @@
 //! Two kinds of topic can lag by more than `max_delay`, and have their own horizons. That of a source connector never
 //! exceeds the watermark that the connector has committed. That of a sorted source is delayed by its bound.
 
+mod layout;
 mod max_delay;
+mod progress;
 mod shared;
 mod sorted;
 
@@ -20,17 +22,19 @@ use std::{
     time::Duration,
 };
 
+use layout::Layout;
 use max_delay::MaxDelay;
-use shared::Horizons;
+use progress::ProgressExchange;
 pub(crate) use shared::SharedHorizon;
+use shared::{Horizons, Progress};
 use sorted::SortedTopics;
 
 use crate::{
     clock::{Now, before},
     cluster::{
-        self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition, Waker,
+        self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker,
     },
-    dsl::engine::{TopicRef, Topology, mutants::is_injected, repeats},
+    dsl::engine::{Topology, mutants::is_injected, repeats},
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
@@ -41,8 +45,11 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The shortest time between two horizons. Each costs a request to every broker and a marker from every idle task.
+/// The shortest time between two horizons. Each costs a request to every broker and a promise from every idle task.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// Each horizon makes every idle source task commit its offset, so a large topology has longer intervals between them.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -61,12 +68,21 @@ pub(crate) struct HorizonTracker {
     /// The times of the topics that have their own horizon, at the last lookup.
     by_topic: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
-    partitions: Vec<TopicPartition>,
+    progress: Option<ProgressExchange>,
+    /// Empty until all topics exist.
+    layout: Layout,
+    /// The instance's tasks at the last lookup of the layout.
+    tasks: BTreeSet<TaskId>,
+    layout_at: Duration,
+    /// When end offsets may next be looked up for reported promises.
+    promises_at: Duration,
     /// The start and end offsets of repartition topics from before ordering was enabled. Checked once for unread
     /// records.
     unordered_bounds: Option<Vec<(TopicPartition, (i64, i64))>>,
     /// When to fetch the committed offsets next. `None` while that request is in flight.
     probe_at: Option<Duration>,
+    /// Whether the offsets may have a time that the previous owner of a task has not reported.
+    needs_probe: bool,
     max_delay: MaxDelay,
     step_at: Duration,
     /// With a short delay, a new time causes a step from then on.
@@ -86,7 +102,7 @@ pub(crate) struct HorizonTracker {
 impl HorizonTracker {
     /// Returns `None` if the topology has nothing to order.
     pub(in crate::runtime) fn new(
-        b: &Blueprint,
+        b: &Arc<Blueprint>,
         client_id: &str,
         shared: Arc<SharedHorizon>,
         waker: Arc<dyn Waker>,
@@ -102,6 +118,11 @@ impl HorizonTracker {
                 .advised("enable ordering after the last Kafka Streams instance has left"));
         }
         b.state.set_awaits_history(b.topology.history_plan().cut_over.is_some());
+        let progress =
+            (b.config.reports_progress(&b.topology)).then(|| ProgressExchange::new(b, client_id, &shared, &waker));
+        if progress.is_none() {
+            shared.publish_progress(Progress::default());
+        }
         Ok(Some(Self {
             topology: b.topology.clone(),
             application_id: b.config.application_id.clone(),
@@ -114,7 +135,12 @@ impl HorizonTracker {
             group: b
                 .cluster
                 .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
-            partitions: Vec::new(),
+            progress,
+            layout: Layout::new(),
+            tasks: BTreeSet::new(),
+            layout_at: Duration::ZERO,
+            promises_at: Duration::ZERO,
+            needs_probe: true,
             unordered_bounds: None,
             probe_at: Some(Duration::ZERO),
             max_delay: MaxDelay::new(&b.topology),
@@ -131,12 +157,56 @@ impl HorizonTracker {
     }
 
     pub(in crate::runtime) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Next {
+        let (is_regular, known_ms) = (now.elapsed >= self.step_at, self.max_seen_ms);
+        let next = self.step_horizon(admin, now);
+        let Some(progress) = self.progress.as_mut().filter(|_| !self.layout.is_empty()) else {
+            return next;
+        };
+        // Markers announce a new time sooner than a report.
+        let announces = self.max_seen_ms > known_ms && progress.replaces_markers();
+        progress.exchange(admin, &self.layout, is_regular || announces, now);
+        if is_regular {
+            progress.follow_readers(&self.layout, now.elapsed);
+        }
+        if progress.has_news() && now.elapsed >= self.promises_at {
+            let is_short = self.max_delay.is_short();
+            let ends = |partitions: &[TopicPartition]| match is_injected("PromiseAtStableOffset") {
+                true => ends_for(admin, partitions, Isolation::ReadCommitted),
+                false => end_offsets(admin, partitions, is_short),
+            };
+            self.promises_at = now.elapsed
+                + match progress
+                    .follow_promises(&self.layout, ends, now.elapsed)
+                    .inspect_err(warn)
+                {
+                    Ok(false) => Duration::ZERO,
+                    Ok(true) if is_short => MIN_INTERVAL,
+                    Ok(true) => INTERVAL / 2,
+                    Err(_) => BACKOFF,
+                };
+        }
+        match next {
+            Next::WaitUntil(at) if progress.has_news() => Next::WaitUntil(at.min(self.promises_at)),
+            next => next,
+        }
+    }
+
+    pub(in crate::runtime) fn close(&mut self, now: Now) {
+        self.progress
+            .iter_mut()
+            .for_each(|progress| progress.close(now.elapsed));
+    }
+
+    fn step_horizon(&mut self, admin: &mut dyn Admin, now: Now) -> Next {
         self.schedule(now);
         let is_regular = now.elapsed >= self.step_at;
         if is_regular {
             self.step_at = now.elapsed + INTERVAL;
             if self.unordered_bounds.is_none() {
                 self.unordered_bounds = Some(self.fetch_unordered_bounds(admin).inspect_err(warn).unwrap_or_default());
+            }
+            if let Err(error) = self.update_layout(admin, now.elapsed) {
+                self.back_off(&error, now.elapsed);
             }
             self.probe(now);
         }
@@ -170,6 +240,26 @@ impl HorizonTracker {
         )
     }
 
+    fn update_layout(&mut self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<()> {
+        let tasks = self.shared.tasks();
+        if (tasks != self.tasks || now >= self.layout_at)
+            && let Some(layout) = layout::look_up(admin, (&self.topology, &self.application_id), &tasks)?
+        {
+            (self.tasks, self.layout_at) = (tasks, now + REFRESH_INTERVAL);
+            if layout != self.layout {
+                (self.layout, self.refresh_at, self.retry_at, self.needs_probe) = (layout, now, now, true);
+                self.progress.iter_mut().for_each(ProgressExchange::on_new_layout);
+            }
+        }
+        Ok(())
+    }
+
+    fn back_off(&mut self, error: &cluster::ClusterError, now: Duration) {
+        warn(error);
+        self.step_at = now + BACKOFF;
+        (self.retry_at, self.layout_at) = (self.step_at, now);
+    }
+
     fn choose_next_time(&mut self, admin: &mut dyn Admin, now: Now) {
         if self.shared.max_seen_ms() > self.max_seen_ms {
             self.max_delay.check_topics(admin, now.elapsed);
@@ -195,24 +285,34 @@ impl HorizonTracker {
         if self.shared.take_lookup_request() || by_topic != self.by_topic {
             (self.by_topic, self.refresh_at) = (by_topic, now.elapsed);
         }
-        if now.elapsed < self.refresh_at.max(self.retry_at) {
+        if now.elapsed < self.refresh_at.max(self.retry_at) || self.layout.is_empty() {
             return;
         }
         match self.look_up(admin, now.elapsed) {
-            Ok(Some(horizons)) => {
+            Ok(horizons) => {
                 self.shared.publish(horizons);
-                self.refresh_at = now.elapsed + REFRESH_INTERVAL;
+                (self.refresh_at, self.retry_at) = (now.elapsed + REFRESH_INTERVAL, now.elapsed + self.min_interval());
             }
-            Ok(None) => self.retry_at = self.step_at,
-            Err(error) => {
-                warn(&error);
-                self.step_at = now.elapsed + BACKOFF;
-                self.retry_at = self.step_at;
-            }
+            // The tasks report a missing topic.
+            Err(error) if error.is_unknown_topic() => self.retry_at = self.step_at,
+            Err(error) => self.back_off(&error, now.elapsed),
         }
     }
 
-    /// Fetches the group's committed offsets. Their metadata has the highest event time that each task has seen.
+    /// Returns the least time between two horizons.
+    fn min_interval(&self) -> Duration {
+        let sources = self
+            .layout
+            .values()
+            .filter(|input| input.lane.is_some() && input.writers.is_none());
+        let interval = INTERVAL_PER_PARTITION * sources.map(|input| input.partitions.unsigned_abs()).sum();
+        match self.max_delay.is_short() {
+            true => Duration::ZERO,
+            false => interval.min(self.max_delay.get() / 2).min(MAX_INTERVAL),
+        }
+    }
+
+    /// Fetches the group's committed offsets unless reports replace them. Their metadata has the highest event time that each task has seen.
     fn probe(&mut self, Now { elapsed: now, wall_ms }: Now) {
         while let Some((_, response)) = self.group.poll() {
             self.probe_at = Some(now + PROBE_INTERVAL - INTERVAL);
@@ -226,13 +326,19 @@ impl HorizonTracker {
                     self.follow_warm_start(&offsets);
                 }
                 Ok(_) => {}
-                Err(error) => warn(&error),
+                Err(error) => {
+                    warn(&error);
+                    self.needs_probe = true;
+                }
             }
         }
-        if !self.partitions.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
+        self.needs_probe |= self.state.awaits_history()
+            || (self.progress.as_ref()).is_none_or(ProgressExchange::has_unreported_partitions);
+        if self.needs_probe && !self.layout.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
+            self.needs_probe = false;
             let unordered = self.unordered_bounds.iter().flatten().map(|(partition, _)| partition);
             self.group.send(GroupRequest::fetch_offsets(
-                self.partitions.iter().chain(unordered).cloned().collect(),
+                layout::partitions(&self.layout).chain(unordered.cloned()).collect(),
             ));
         }
     }
@@ -246,7 +352,7 @@ impl HorizonTracker {
             .iter()
             .filter(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done));
         let done: BTreeSet<_> = done.map(|o| &o.partition).collect();
-        if !self.partitions.is_empty() && self.partitions.iter().all(|partition| done.contains(partition)) {
+        if layout::partitions(&self.layout).all(|partition| done.contains(&partition)) {
             tracing::info!("the history has been processed");
             self.state.set_awaits_history(false);
         }
@@ -319,50 +425,24 @@ impl HorizonTracker {
         times
     }
 
-    /// Fetches the end offsets and builds the horizons. Returns `None` if a topic is missing. Its tasks report that.
-    fn look_up(&mut self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<Option<Horizons>> {
-        let plan = self.topology.order_plan();
-        let name = |topic: &TopicRef| topic.full_name(&self.application_id);
-        let names: Vec<String> = plan.sources.iter().map(name).collect();
-        self.partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
-        let partitions = |topic: &TopicRef| {
-            let name = name(topic);
-            self.partitions.iter().filter(move |p| *p.topic == *name)
-        };
+    /// Fetches the end offsets of the instance's source partitions, and builds the horizons.
+    fn look_up(&self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<Horizons> {
+        let sources = self.layout.values().filter(|input| input.writers.is_none());
+        let sources = Vec::from_iter(sources.flat_map(|input| &input.own).cloned());
+        let ends = end_offsets(admin, &sources, self.max_delay.is_short())?;
+        let writers = (self.layout.iter()).filter_map(|(name, input)| Some((name.clone(), input.writers.clone()?)));
         let mut horizon = Horizon {
             time: self.time,
-            ..Horizon::default()
+            ends: sources.into_iter().zip(ends).collect(),
+            writers: writers.collect(),
         };
-        let mut sources = Vec::new();
-        for topic in &plan.sources {
-            if partitions(topic).next().is_none() {
-                return Ok(None);
-            }
-            if matches!(topic, TopicRef::Internal(_)) {
-                let tasks = plan.writers_of(topic).map(|(_, writer)| {
-                    let inputs = writer.lanes.iter().flat_map(|lane| &plan.lanes[*lane].topics);
-                    inputs.map(|input| partitions(input).count() as i32).max().unwrap_or(0)
-                });
-                horizon.writers.insert(name(topic).into(), tasks.collect());
-            } else {
-                sources.extend(partitions(topic).cloned());
-            }
-        }
-        // Records of open transactions count: they may still be committed.
-        let ends = if self.max_delay.is_short() {
-            admin.log_end_offsets(&sources, REQUEST_TIMEOUT)?
-        } else {
-            let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
-            bounds.into_iter().map(|(_, end)| end).collect()
-        };
-        horizon.ends = sources.into_iter().zip(ends).collect();
         let split_off = |(topic, time): (&String, &i64)| Horizon {
             time: *time,
             ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
             writers: BTreeMap::new(),
         };
         let by_topic = self.by_topic.iter().map(split_off).collect();
-        Ok(Some(Horizons {
+        Ok(Horizons {
             common: horizon,
             check: IdleCheck {
                 looked_up_at: now,
@@ -372,11 +452,25 @@ impl HorizonTracker {
             },
             has_short_delay: self.max_delay.is_short(),
             by_topic,
-        }))
+        })
     }
 }
 
-/// Rounds a time down to a coarse step. Each advance makes every task send a marker to every repartition partition.
+/// Records of open transactions count, because they may still be committed. With a short delay, so do unreplicated ones.
+fn end_offsets(admin: &mut dyn Admin, partitions: &[TopicPartition], is_short: bool) -> cluster::Result<Vec<i64>> {
+    match partitions {
+        [] => Ok(Vec::new()),
+        _ if is_short => admin.log_end_offsets(partitions, REQUEST_TIMEOUT),
+        _ => ends_for(admin, partitions, Isolation::ReadUncommitted),
+    }
+}
+
+fn ends_for(admin: &mut dyn Admin, partitions: &[TopicPartition], isolation: Isolation) -> cluster::Result<Vec<i64>> {
+    let bounds = admin.offsets(partitions, isolation, REQUEST_TIMEOUT)?;
+    Ok(bounds.into_iter().map(|(_, end)| end).collect())
+}
+
+/// Rounds a time down to a coarse step. Each advance makes every task commit a promise.
 fn round_down(time: i64, tolerance: Duration) -> i64 {
     time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
 }

@@ -1,20 +1,21 @@
-//! Passes event times from the stream threads to the `HorizonTracker`, and horizons back.
+//! Passes the progress of the stream threads to the `HorizonTracker`, and the horizons and the progress of all instances back.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
     },
 };
 
 use crate::{
     clock::Now,
-    cluster::Waker,
+    cluster::{TaskId, TopicPartition, Waker},
+    dsl::engine::Stamp,
     error::Result,
     task::{
         Task,
-        order::{Horizon, IdleCheck},
+        order::{Horizon, IdleCheck, MarkerTargets, Promise, ReportedPromises},
     },
 };
 
@@ -53,19 +54,40 @@ impl Horizons {
     }
 }
 
+/// What the progress topic means for the tasks. The default is right for an instance that does not use it.
+#[derive(Clone, Default)]
+pub(in crate::runtime) struct Progress {
+    pub(in crate::runtime) promises: Arc<BTreeMap<TopicPartition, ReportedPromises>>,
+    /// It lists the topics whose promises are reported.
+    pub(in crate::runtime) markers: Arc<MarkerTargets>,
+    /// For each repartition topic, the stamp below which the readers that report have processed everything.
+    pub(in crate::runtime) slowest_readers: BTreeMap<Arc<str>, Stamp>,
+}
+
+#[derive(Default)]
+struct ThreadProgress {
+    waker: Option<Arc<dyn Waker>>,
+    tasks: Vec<TaskId>,
+    /// For each lane of the order plan, the lowest promise among those tasks.
+    positions: Vec<Stamp>,
+    promises: Vec<(Arc<str>, Promise)>,
+}
+
 pub(crate) struct SharedHorizon {
     max_seen_ms: AtomicI64,
     /// Whether a time that is ahead of the wall clock is kept in `future_times` until it is due.
     defers_future_times: AtomicBool,
     future_times: Mutex<BTreeSet<i64>>,
     current: Mutex<Arc<Horizons>>,
+    progress: Mutex<Option<Arc<Progress>>>,
+    has_new_promises: AtomicBool,
     tracker: Arc<dyn Waker>,
     /// Whether the next new time wakes the tracker.
     is_awaited: AtomicBool,
     /// Whether a task needs newer end offsets to find out if a partition is idle.
     needs_lookup: AtomicBool,
     /// The stream threads, by index.
-    threads: Mutex<BTreeMap<usize, Arc<dyn Waker>>>,
+    threads: Mutex<BTreeMap<usize, ThreadProgress>>,
 }
 
 impl SharedHorizon {
@@ -75,6 +97,8 @@ impl SharedHorizon {
             defers_future_times: AtomicBool::new(true),
             future_times: Mutex::default(),
             current: Mutex::default(),
+            progress: Mutex::default(),
+            has_new_promises: AtomicBool::new(false),
             tracker,
             is_awaited: AtomicBool::new(false),
             needs_lookup: AtomicBool::new(false),
@@ -82,11 +106,58 @@ impl SharedHorizon {
         }
     }
 
+    fn threads(&self) -> MutexGuard<'_, BTreeMap<usize, ThreadProgress>> {
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(in crate::runtime) fn add_thread(&self, index: usize, waker: Arc<dyn Waker>) {
-        self.threads
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(index, waker);
+        self.threads().entry(index).or_default().waker = Some(waker);
+    }
+
+    pub(in crate::runtime) fn set_tasks(&self, index: usize, tasks: Vec<TaskId>, positions: Vec<Stamp>) {
+        if let Some(thread) = self.threads().get_mut(&index) {
+            (thread.tasks, thread.positions) = (tasks, positions);
+        }
+    }
+
+    pub(super) fn tasks(&self) -> BTreeSet<TaskId> {
+        self.threads()
+            .values()
+            .flat_map(|thread| &thread.tasks)
+            .copied()
+            .collect()
+    }
+
+    pub(super) fn position_of(&self, lane: usize) -> Stamp {
+        let threads = self.threads();
+        let positions = threads.values().filter_map(|thread| thread.positions.get(lane));
+        positions.min().copied().unwrap_or_default()
+    }
+
+    /// Has the promises of a thread's tasks reported. Call it after their commit.
+    pub(in crate::runtime) fn report_promises<'a>(&self, index: usize, tasks: impl Iterator<Item = &'a Task>) {
+        let Some(progress) = self.progress().filter(|progress| !progress.markers.is_empty()) else {
+            return;
+        };
+        let promises = tasks
+            .flat_map(Task::promises)
+            .filter(|(topic, _)| progress.markers.contains_key(*topic));
+        let promises = promises.map(|(topic, promise)| (topic.clone(), promise)).collect();
+        self.threads().entry(index).or_default().promises = promises;
+        self.has_new_promises.store(true, SeqCst);
+        self.tracker.wake();
+    }
+
+    pub(super) fn take_new_promises(&self) -> bool {
+        self.has_new_promises.swap(false, SeqCst)
+    }
+
+    pub(super) fn promises_for(&self, topic: &Arc<str>) -> Vec<Promise> {
+        let threads = self.threads();
+        let all = threads.values().flat_map(|thread| &thread.promises);
+        let mut promises = Vec::from_iter(all.filter(|(own, _)| own == topic).map(|(_, promise)| *promise));
+        promises.sort_unstable();
+        promises
     }
 
     pub(in crate::runtime) fn observe_time(&self, time: i64, wall_ms: i64) {
@@ -149,8 +220,23 @@ impl SharedHorizon {
         let wakes = horizons.has_short_delay;
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizons);
         if wakes {
-            let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
-            threads.values().for_each(|thread| thread.wake());
+            self.wake_threads();
         }
+    }
+
+    /// Returns `None` until it is known which partitions need markers.
+    pub(in crate::runtime) fn progress(&self) -> Option<Arc<Progress>> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn publish_progress(&self, progress: Progress) {
+        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(progress));
+    }
+
+    pub(super) fn wake_threads(&self) {
+        self.threads()
+            .values()
+            .flat_map(|thread| &thread.waker)
+            .for_each(|waker| waker.wake());
     }
 }

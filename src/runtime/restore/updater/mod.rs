@@ -249,6 +249,7 @@ impl StateUpdater {
                         let ticket = request.ticket;
                         self.cancel(ticket);
                     }
+                    self.parts.horizon.iter_mut().for_each(|horizon| horizon.close(now));
                     self.standbys.close(&mut self.parts);
                     return Next::Stopped;
                 }
@@ -263,7 +264,7 @@ impl StateUpdater {
         let parts = &mut self.parts;
         // The horizon tracker also detects the end of a warm start, so during a warm start it runs even without tasks.
         if let Some(horizon) = &mut parts.horizon
-            && (self.has_opened_task || parts.state.awaits_history())
+            && (self.has_opened_task || !self.tasks.is_empty() || parts.state.awaits_history())
         {
             next = earlier_wakeup(next, horizon.step(parts.admin.as_mut(), now));
         }

@@ -1,6 +1,7 @@
 //! Runs the tasks of a stream thread. A *round* is one pass over the tasks. In a round, each task has one *turn*, in
 //! which it fetches, processes and punctuates. A task that is asleep only fetches (`core/src/task/running/blocked.rs`).
 
+mod back_pressure;
 mod cache_budget;
 mod fetch;
 mod interleave;
@@ -13,6 +14,7 @@ mod versioned_tables;
 use std::{
     ops::Bound::{self, Excluded, Included, Unbounded},
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -32,7 +34,7 @@ use crate::{
     dsl::engine::{DroppedRecords, TaskGraph},
     error::Result,
     metrics::{counters::add, thread::MetricsRecorder},
-    task::{Blocked, Output, Task},
+    task::{Blocked, Output, Task, order::MarkerTargets},
 };
 
 const BATCHES_PER_TURN: usize = 8;
@@ -49,6 +51,9 @@ pub(super) struct TaskExecutor {
     caches: CacheBudget,
     interleaving: Interleaving,
     markers_sent_at: Duration,
+    marker_targets: Arc<MarkerTargets>,
+    share_tasks_at: Duration,
+    back_pressure: back_pressure::BackPressure,
     table_wait: versioned_tables::TableWait,
     reply_delay: reply_store_delay::ReplyStoreDelay,
 }
@@ -64,6 +69,9 @@ impl TaskExecutor {
             caches: CacheBudget::new(&cx.config, cx.clock.clone()),
             interleaving,
             markers_sent_at: Duration::ZERO,
+            marker_targets: Arc::default(),
+            share_tasks_at: Duration::ZERO,
+            back_pressure: back_pressure::BackPressure::default(),
             table_wait: versioned_tables::TableWait::default(),
             reply_delay: reply_store_delay::ReplyStoreDelay::new(&cx),
             cx,
@@ -96,6 +104,7 @@ impl TaskExecutor {
             task.graph().context().set_wall_clock(now.wall_ms);
         }
         self.caches.begin_round(manager.running());
+        self.back_pressure.begin_round(manager, &self.cx);
     }
 
     /// Returns the end of the pause after the last round, if it is still in effect. Fetching continues meanwhile.

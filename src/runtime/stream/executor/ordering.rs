@@ -1,23 +1,51 @@
 //! Decides when the tasks of a topology with ordered repartition topics report their progress to other tasks.
 //!
-//! A task reports in two ways. It writes *markers* to repartition topics: records that tell the readers that it will
-//! send nothing older. It also *publishes* the highest timestamp that it has seen, in its offset metadata.
+//! A task *promises* the readers of its repartition topics that it will send nothing older. The promise travels in *markers*,
+//! which are records of those topics, or after the commit through the progress topic. A task also *publishes* the highest
+//! timestamp that it has seen, in its offset metadata.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
+    dsl::engine::Stamp,
     error::Result,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
-    task::order::version::Step,
+    task::{Task, order::version::Step},
 };
 
 const MARKER_INTERVAL: Duration = Duration::from_millis(100);
 /// If other tasks wait for a commit, it begins within this time, regardless of the commit interval.
 const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
+const SHARE_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Drop for TaskExecutor {
+    fn drop(&mut self) {
+        self.cx.updater.horizon.set_tasks(self.cx.index, Vec::new(), Vec::new());
+    }
+}
 
 impl TaskExecutor {
+    /// Tells the horizon tracker which tasks the thread has, and how far they are.
+    fn share_tasks(&mut self, manager: &TaskManager, now: Now) {
+        if now.elapsed < self.share_tasks_at {
+            return;
+        }
+        self.share_tasks_at = now.elapsed + SHARE_INTERVAL;
+        let lanes = &self.cx.topology.order_plan().lanes;
+        let mut positions = vec![Stamp::MAX; lanes.len()];
+        for (id, task) in manager.active() {
+            let restoring = (0..lanes.len()).filter(|n| task.is_none() && lanes[*n].subtopology == id.subtopology);
+            let running = task.into_iter().flat_map(Task::lane_promises);
+            for (lane, stamp) in running.chain(restoring.map(|lane| (lane, Stamp::default()))) {
+                positions[lane] = positions[lane].min(stamp);
+            }
+        }
+        let tasks = manager.active().map(|(id, _)| id).collect();
+        self.cx.updater.horizon.set_tasks(self.cx.index, tasks, positions);
+    }
+
     /// Passes the role of a version to its tasks. Returns whether one has taken a step.
     fn follow_role(&self, manager: &mut TaskManager, now: Now) -> Result<bool> {
         let Some(instruction) = self.cx.role.as_ref().map(|role| role.instruction()) else {
@@ -45,7 +73,16 @@ impl TaskExecutor {
         if self.cx.topology.order_plan().lanes.is_empty() {
             return Ok(None);
         }
+        self.share_tasks(manager, now);
         let (shared, config) = (&self.cx.updater.horizon, &self.cx.config);
+        let reports = shared.progress();
+        if let Some(reports) = reports
+            .as_ref()
+            .filter(|reports| !Arc::ptr_eq(&reports.markers, &self.marker_targets))
+        {
+            self.marker_targets = reports.markers.clone();
+            manager.running().for_each(Task::repeat_markers);
+        }
         let (horizon, since_markers) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
         // Readers see markers only when their transaction commits, so prefer to write them just before a commit.
         let is_visible_soon =
@@ -66,8 +103,11 @@ impl TaskExecutor {
                 continue;
             };
             task.end_scans(consumer)?;
-            work.made_progress |=
-                horizon.apply(task, shared, config.buffered_records, now)? && !self.cx.stop.is_paused();
+            let has_promises = reports
+                .as_ref()
+                .is_some_and(|reports| task.follow_reports(&reports.promises));
+            let is_ready = horizon.apply(task, shared, config.buffered_records, now)? || has_promises;
+            work.made_progress |= is_ready && !self.cx.stop.is_paused();
             let progress = task.take_order_progress();
             let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
             for seen in progress.newly_seen_ms.into_iter().chain(announced_ms) {
@@ -75,7 +115,7 @@ impl TaskExecutor {
             }
             publishes |= progress.newly_seen_ms.is_some();
             work.has_awaited_markers |= horizon.has_short_delay && task.has_awaited_promise(shared.max_seen_ms());
-            if markers_are_due && task.send_markers()? {
+            if markers_are_due && reports.is_some() && task.send_promises(&self.marker_targets)? {
                 self.markers_sent_at = now.elapsed;
                 publishes |= config.exactly_once();
             }

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{InputOrder, Stamp, buffer_failed, source::Next, stamp::WriterId};
+use super::{InputOrder, SendLimit, Stamp, buffer_failed, source::Next, stamp::WriterId};
 use crate::{
     dsl::engine::{DueUntil, TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,
@@ -52,6 +52,7 @@ pub(super) struct Lane {
     pub(super) idle_time: i64,
     /// Set while buffered records must wait: the `LaneOutlook::bound` that blocks them, and when the wait began.
     pub(super) blocked: Option<(LanePosition, Duration)>,
+    pub(super) send_limit: Option<SendLimit>,
 }
 
 /// The position of a lane's first buffered record (`head`), and the lowest possible one of a future record (`bound`).
@@ -96,7 +97,13 @@ impl Lane {
             promise: Stamp::default(),
             idle_time: -1,
             blocked: None,
+            send_limit: None,
         }
+    }
+
+    #[inline]
+    pub(super) fn is_paused_at(&self, stamp: Stamp) -> bool {
+        self.send_limit.is_some_and(|limit| stamp > limit.until)
     }
 
     #[inline]

@@ -13,12 +13,13 @@ use std::{
     io,
     ops::Range,
     rc::Rc,
+    sync::Arc,
 };
 
 use rustc_hash::FxHashMap;
 
 use super::{
-    Checkpoint, Stamp,
+    Checkpoint, Promise, ReportedPromises, Stamp,
     milestone::Milestone,
     queue::{ChunkStore, Queue, QueuedRecord},
     recovery::CheckpointSearch,
@@ -39,7 +40,8 @@ struct Writer {
     /// The writer's highest stamp so far. A lower stamp is raised to this value, so that its records stay in order.
     highest_stamp: Stamp,
     promise: Stamp,
-    promise_offset: i64,
+    /// The stamp and the offset of the highest promise in the partition, as opposed to the progress topic.
+    logged_promise: (Stamp, i64),
     idle_time: Option<i64>,
 }
 
@@ -55,6 +57,11 @@ pub(in crate::task::input) struct Merge {
     overdue: Queue,
     /// The lowest promise among the writers without a held record.
     bound: (Stamp, WriterId),
+    /// The lowest promise of all writers.
+    min_promise: Stamp,
+    adopted_promises: Arc<[Promise]>,
+    /// The oldest promises whose end offset has not been reached. A busy partition may never reach the newest.
+    pending_promises: Option<ReportedPromises>,
     restored_checkpoint: Checkpoint,
     current: Checkpoint,
     /// The offsets without a record, from the committed offset on.
@@ -81,6 +88,9 @@ impl Merge {
             heads: BinaryHeap::new(),
             overdue: Queue::default(),
             bound: Default::default(),
+            min_promise: restored_checkpoint.min_promise,
+            adopted_promises: Arc::default(),
+            pending_promises: None,
             restored_checkpoint,
             current: Checkpoint {
                 read_offset: position.unwrap_or(-1),
@@ -151,7 +161,7 @@ impl Merge {
         *self.writer_indices.entry(id).or_insert_with(|| {
             self.writers.push(Writer {
                 id,
-                promise: self.current.min_promise,
+                promise: self.min_promise,
                 ..Writer::default()
             });
             self.writers.len() - 1
@@ -183,7 +193,7 @@ impl Merge {
         let n = self.writer(stamped.writer);
         let writer = &mut self.writers[n];
         if stamped.stamp > writer.promise {
-            (writer.promise, writer.promise_offset) = (stamped.stamp, record.offset);
+            (writer.promise, writer.logged_promise) = (stamped.stamp, (stamped.stamp, record.offset));
         }
         match stamped.content {
             Content::Value(value) => record.value = value,
@@ -197,6 +207,36 @@ impl Merge {
             }
         }
         self.hold(n, stamped.stamp, &record)
+    }
+
+    /// Adopts the reported promises whose end offset has been reached. Returns whether there were any.
+    pub(super) fn follow(&mut self, newest: &ReportedPromises) -> bool {
+        if Arc::ptr_eq(&self.adopted_promises, &newest.promises) || !self.is_ready() {
+            return false;
+        }
+        let read_offset = self.current.read_offset;
+        if read_offset >= newest.end || self.pending_promises.is_none() {
+            self.pending_promises = Some(newest.clone());
+        }
+        let Some(reached) = self.pending_promises.take_if(|pending| read_offset >= pending.end) else {
+            return false;
+        };
+        for promise in &*reached.promises {
+            let (number, partition) = promise.writer;
+            if let Some(n) = self.writer_indices.get(&WriterId { number, partition }) {
+                let writer = &mut self.writers[*n];
+                writer.promise = writer.promise.max(promise.stamp);
+                writer.idle_time = writer.idle_time.max(Some(promise.idle_ms));
+            }
+        }
+        self.adopted_promises = reached.promises;
+        self.update_bound();
+        true
+    }
+
+    /// Includes the reported promises in the checkpoint.
+    pub(super) fn save_promises(&mut self) {
+        self.current.min_promise = self.min_promise;
     }
 
     /// Adds a record that was not read from a topic, and gives it the next offset.
@@ -273,7 +313,10 @@ impl Merge {
             return;
         }
         let expected = || self.writers.iter().filter(|writer| writer.is_expected);
-        self.current.min_promise = expected().map(|writer| writer.promise).min().unwrap_or_default();
+        self.min_promise = expected().map(|writer| writer.promise).min().unwrap_or_default();
+        // Reports alone do not change the checkpoint, or each of them would make every idle reader commit its offset.
+        let logged = expected().map(|writer| writer.logged_promise.0);
+        self.current.min_promise = logged.fold(self.current.min_promise, Stamp::max).min(self.min_promise);
         let promises = expected().filter(|w| w.queue.is_empty()).map(|w| (w.promise, w.id));
         let bound = match is_injected(Mutant::HighestPromiseTaken) {
             true => promises.max(),
@@ -361,12 +404,11 @@ impl Merge {
     /// Returns the offset to commit. The checkpoint saves only the lowest promise. The offset therefore stays at or
     /// before each record that carries a higher promise, so that a restarted task reads that record again.
     pub(super) fn position(&self) -> Option<i64> {
-        let promises = self
-            .writers
-            .iter()
-            .filter(|w| (w.is_expected || self.writer_counts.is_empty()) && w.promise > self.current.min_promise);
+        let promises = self.writers.iter().filter(|w| {
+            (w.is_expected || self.writer_counts.is_empty()) && w.logged_promise.0 > self.current.min_promise
+        });
         let position = promises
-            .map(|w| w.promise_offset)
+            .map(|w| w.logged_promise.1)
             .fold(self.processed_below(), i64::min);
         (position >= 0).then_some(position)
     }

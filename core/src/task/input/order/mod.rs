@@ -17,6 +17,7 @@ mod promises;
 mod queue;
 mod recovery;
 pub mod replay;
+mod reports;
 mod sorting;
 mod source;
 #[cfg(test)]
@@ -30,6 +31,7 @@ pub use idleness::IdleCheck;
 pub(super) use input::InputOrder;
 pub use promises::OrderProgress;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
+pub use reports::{MarkerTargets, Promise, ReportedPromises, SendLimit};
 
 pub use crate::task::{
     format::{
@@ -181,7 +183,8 @@ impl TaskOrder {
                 let outlook = lane.outlook(inputs, &ops.graph, &ops.name)?;
                 let (graph, head) = (&ops.graph, outlook.head);
                 let due = lane.due_until(|| self.clock_limit(lane, &outlook, inputs));
-                let record = (done < max && outlook.may_proceed(self.slack_ms)).then_some((head.stamp, lane.number));
+                let may_proceed = done < max && outlook.may_proceed(self.slack_ms) && !lane.is_paused_at(head.stamp);
+                let record = may_proceed.then_some((head.stamp, lane.number));
                 let has_run = graph.run_due_or_enter(due, record, &mut || should_continue(graph));
                 let has_run = has_run.map_err(|e| ops.failure(*e))?;
                 if !has_run && record.is_none() {

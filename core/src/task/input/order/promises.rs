@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    BlockedTask, Horizon, IdleCheck, InputOrder, Stamp, TaskOrder,
+    BlockedTask, Horizon, IdleCheck, InputOrder, MarkerTargets, Stamp, TaskOrder,
     source::{FAR_BEHIND_MS, Scan},
     stamp::Content,
 };
@@ -97,19 +97,18 @@ impl TaskOrder {
             }
             let may_proceed = outlook.may_proceed(self.slack_ms);
             is_ready |= may_proceed && lane.blocked.is_some();
-            if may_proceed || lane.inputs.iter().all(|n| inputs[*n].unprocessed_count() == 0) {
-                lane.blocked = None;
-                continue;
-            }
-            lane.blocked = lane
-                .blocked
-                .filter(|(bound, _)| *bound == outlook.bound)
-                .or(Some((outlook.bound, now.elapsed)));
-            if lane
-                .inputs
-                .get(outlook.bound.input)
-                .is_some_and(|n| inputs[*n].lag_is_zero())
-            {
+            let is_blocked = !may_proceed && lane.inputs.iter().any(|n| inputs[*n].unprocessed_count() > 0);
+            let unchanged = lane.blocked.filter(|(bound, _)| *bound == outlook.bound);
+            lane.blocked = is_blocked.then(|| unchanged.unwrap_or((outlook.bound, now.elapsed)));
+            let awaits_horizon = match is_blocked {
+                true => (lane.inputs.get(outlook.bound.input)).is_some_and(|n| inputs[*n].lag_is_zero()),
+                false => {
+                    may_proceed
+                        && lane.is_paused_at(outlook.head.stamp)
+                        && lane.send_limit.is_some_and(|limit| limit.awaits_horizon)
+                }
+            };
+            if awaits_horizon {
                 for n in &lane.inputs {
                     inputs[*n].start_scan(horizon, buffer);
                 }
@@ -163,7 +162,7 @@ impl TaskOrder {
         !graph.is_emitting() && self.collector.stamper().writers().any(is_awaited)
     }
 
-    pub(crate) fn send_markers(&self, ops: &mut Operators) -> Result<bool> {
+    pub(crate) fn send_promises(&self, ops: &mut Operators, targets: &MarkerTargets) -> Result<bool> {
         // If an operator was interrupted while emitting results, the remaining results still get the stamp of the last
         // record. A marker with a higher promise must not precede them.
         if ops.graph.is_emitting() {
@@ -181,7 +180,8 @@ impl TaskOrder {
                 // A dirty task commits an offset. Without an offset, the transaction could not be fenced.
                 (ops.dirty, sent) = (true, true);
                 let marker = stamper.encode(writer.id(), promise, Content::Marker(time));
-                self.collector.broadcast(sink, &marker)?;
+                let partitions = targets.get(self.collector.sink_name(sink));
+                self.collector.broadcast(sink, partitions.map(Vec::as_slice), &marker)?;
                 writer.set_promised(promise, time);
             }
         }

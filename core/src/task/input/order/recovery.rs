@@ -115,12 +115,15 @@ impl Input {
 
 impl TaskOrder {
     /// Writes the checkpoint of each merge that may have processed records beyond its offset. Returns whether any did.
-    pub(crate) fn log_checkpoints(&self, inputs: &mut [Input], logs: &TaskLogs) -> Result<bool> {
+    pub(crate) fn log_checkpoints(&self, inputs: &mut [Input], logs: &TaskLogs, has_worked: bool) -> Result<bool> {
         let mut has_written = false;
         for input in inputs {
             let InputOrder::Merge(merge) = &mut input.order else {
                 continue;
             };
+            if has_worked {
+                merge.save_promises();
+            }
             if std::mem::replace(&mut merge.logged_record_count, input.fetched_count) == input.fetched_count {
                 continue;
             }

@@ -25,6 +25,12 @@ pub fn topic(application_id: &str) -> String {
     format!("{application_id}{TOPIC_SUFFIX}")
 }
 
+/// Returns the topic through which the instances of an ordered topology exchange their progress.
+#[doc(hidden)]
+pub fn progress_topic(application_id: &str) -> String {
+    format!("{application_id}-millstream-progress")
+}
+
 /// The stores and topics of one version of an application. All topic names are full names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {

@@ -59,6 +59,7 @@ fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
     let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
     let config = in_group(config, protocol, standbys).group_protocol(protocol);
     Simulator::new(config, topology)
+        .vary_order_limits()
         .instances(instances)
         .standbys(standbys)
         .lasting(millis(INPUT_MS))

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 pub(in crate::task::input) use journal::Journal;
 pub(super) use journal::process;
 
-use super::{InputOrder, Stamp, TaskOrder};
+use super::{InputOrder, MarkerTargets, Stamp, TaskOrder};
 pub use crate::task::format::{
     journal::{Entry, EntryKind, Withheld, journal_topic, results_topic, rows_topic, versions_topic},
     marks::VersionMarks,
@@ -175,9 +175,10 @@ impl TaskOrder {
             logs.wants_commit = true;
             ops.dirty |= has_offsets;
         }
-        // The last promise is committed with the step. A frozen task that is reopened may be unable to send it.
+        // The last promise is committed with the step, in markers. A frozen task that is reopened may be unable to repeat it.
         if !is_frozen && self.is_frozen() {
-            self.send_markers(ops)?;
+            self.repeat_markers();
+            self.send_promises(ops, &MarkerTargets::new())?;
         }
         Ok(has_changed)
     }

@@ -1,0 +1,141 @@
+//! `cargo xtask bench scale`: what `exact()` and `new()` send to the broker, and how long their output pauses.
+#![expect(clippy::print_stdout, reason = "the results are the program's output")]
+mod application;
+pub(crate) mod instance;
+
+use std::{collections::BTreeMap, thread::sleep, time::Duration};
+
+use application::Application;
+use millstream::{
+    cluster::{Cluster, TopicPartition},
+    prelude::*,
+};
+use millstream_integration_tests::{
+    kafka::{KafkaServer, Observer, ServerConfig, Signal, View, free_ports},
+    proxy::{Action, Proxy, Route, Rule, Side, SlowLink, api},
+};
+use rdkafka::Message;
+
+const MODES: [&str; 2] = ["exact", "new"];
+const PERIOD: Duration = Duration::from_secs(20);
+/// It covers the wait of a closing instance.
+const EVENT: Duration = Duration::from_secs(30);
+
+/// Compares `StreamsBuilder::exact()` with `new()` under exactly-once, through a counting proxy.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The partition counts, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "12,120,300")]
+    partitions: Vec<i32>,
+    /// Measure the pauses while instances start, stop and die instead.
+    #[arg(long, conflicts_with = "partitions")]
+    pauses: bool,
+}
+
+struct Site {
+    proxy: Proxy,
+    /// These two bypass the proxy.
+    cluster: KafkaCluster,
+    observer: Observer,
+}
+
+pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
+    let ports = free_ports(2)?;
+    let (broker, listen) = (ports[0], ports[1]);
+    let server = KafkaServer::start_with(&ServerConfig::new(1).heap_mib(1_024).second_listener(broker, listen))?;
+    let site = Site {
+        proxy: Proxy::start(&[Route { listen, broker }], None)?,
+        cluster: KafkaCluster::connect(server.bootstrap(), &[])?,
+        observer: server.observer()?,
+    };
+    if options.pauses {
+        println!("| Builder | Added | Closed | Restarted | Killed |\n|---|---|---|---|---|");
+        return MODES.iter().try_for_each(|mode| pauses(&site, mode));
+    }
+    println!(
+        "| Partitions | Builder | kB sent | Requests | Records | Transaction markers | Idle requests | Median latency, s |\n\
+         |---|---|---|---|---|---|---|---|"
+    );
+    for &partitions in &options.partitions {
+        MODES.iter().try_for_each(|mode| traffic(&site, mode, partitions))?;
+    }
+    Ok(())
+}
+
+/// Prints the rates of one instance at ten records a second.
+fn traffic(site: &Site, mode: &str, partitions: i32) -> Result<(), BoxError> {
+    let mut app = Application::new(site, format!("{mode}-{partitions:05}"), partitions, 0)?;
+    app.start(0)?;
+    app.load((10 * partitions).into())?;
+    app.feed(10, PERIOD / 2)?;
+    let mut topics = site.observer.topics()?;
+    topics.retain(|topic| topic.starts_with(&app.id) && !topic.ends_with(".in"));
+    let mut admin = site.cluster.admin("scale")?;
+    let written = admin.partitions(&topics, PERIOD)?;
+    let starts = admin.log_end_offsets(&written, PERIOD)?;
+    site.proxy.forget_requests();
+    let mut latencies = app.feed(10, PERIOD)?.latencies;
+    let ((requests, bytes), commits) = (site.proxy.totals(), site.proxy.seen(api::END_TXN));
+    let ranges = starts
+        .into_iter()
+        .zip(admin.log_end_offsets(&written, PERIOD)?)
+        .map(|(start, end)| start..end);
+    let ranges = BTreeMap::from_iter(written.into_iter().zip(ranges));
+    app.drain()?;
+    sleep(PERIOD / 4);
+    site.proxy.forget_requests();
+    sleep(PERIOD);
+    let ((idle_requests, _), mut records) = (site.proxy.totals(), 0);
+    for topic in &topics {
+        site.observer.visit(topic, View::Uncommitted, |record| {
+            let partition = TopicPartition::new(topic.as_str(), record.partition());
+            records += u64::from(ranges[&partition].contains(&record.offset()));
+        })?;
+    }
+    // Each commit also has a marker in the topic of the offsets.
+    let markers = ranges
+        .values()
+        .map(|range| range.end.abs_diff(range.start))
+        .sum::<u64>()
+        - records
+        + commits;
+    let rates = [bytes / 1_000, requests, records, markers, idle_requests];
+    let rates = rates.map(|count| format!("{:.1}", count as f64 / PERIOD.as_secs_f64()));
+    latencies.sort_unstable();
+    let latency = latencies
+        .get(latencies.len() / 2)
+        .ok_or("no result has arrived")?
+        .as_secs_f64();
+    println!("| {partitions} | `{mode}()` | {} | {latency:.2} |", rates.join(" | "));
+    Ok(())
+}
+
+/// Prints the longest time without any output after each event, with a standby replica and slow restoration.
+fn pauses(site: &Site, mode: &str) -> Result<(), BoxError> {
+    let mut app = Application::new(site, mode.to_owned(), 8, 1)?;
+    (0..3).try_for_each(|instance| app.start(instance))?;
+    sleep(PERIOD);
+    app.load(200_000)?;
+    app.feed(50, EVENT)?;
+    let link = SlowLink {
+        latency: Duration::ZERO,
+        bytes_per_second: 50_000,
+    };
+    let _slow = site
+        .proxy
+        .arm(Rule::every(Side::Response, Action::Slow(link)).client("scale-restore"));
+    app.start(3)?;
+    let mut observed = vec![app.feed(50, 5 * EVENT)?];
+    app.signal(0, Signal::Terminate)?;
+    observed.push(app.feed(50, EVENT)?);
+    app.start(0)?;
+    observed.push(app.feed(50, 2 * EVENT)?);
+    app.signal(1, Signal::Kill)?;
+    observed.push(app.feed(50, 2 * EVENT)?);
+    app.drain()?;
+    let pauses = observed
+        .iter()
+        .map(|each| format!("{:.1}", each.longest_pause.as_secs_f64()));
+    println!("| `{mode}()` | {} |", Vec::from_iter(pauses).join(" | "));
+    Ok(())
+}

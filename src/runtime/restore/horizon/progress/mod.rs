@@ -1,0 +1,279 @@
+//! Exchanges the progress of an ordered topology between its instances, through one topic.
+//!
+//! An instance *reports* the highest time that it has seen, the committed promises of its writers, and the partitions that
+//! it reads. A partition that no report lists is *unreported*: its reader is down, runs an earlier release, or cannot use the
+//! topic. Such a partition gets markers, and its time is read from its offset metadata. Both ways carry the same promises, so
+//! instances need not agree on one, and a lost report only delays results.
+
+mod channel;
+mod peers;
+mod report;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use channel::{Channel, RETURN_TIMEOUT};
+use peers::{HEARTBEAT_INTERVAL, Peers};
+use report::{TopicReport, Topics};
+
+use super::{
+    INTERVAL, REQUEST_TIMEOUT,
+    layout::{Input, Layout},
+    shared::{Progress, SharedHorizon},
+};
+use crate::{
+    clock::Now,
+    cluster::{Admin, ClusterError, Result, TopicId, TopicPartition, Waker},
+    dsl::{engine::mutants::is_injected, fnv::hash64},
+    runtime::{io::retry::AUTHORIZATION_ERRORS, shared::blueprint::Blueprint, topics::Topic},
+    task::order::{MarkerTargets, Promise, ReportedPromises},
+};
+
+/// How long partitions may be unreported before they get markers. A start or a rebalance then needs none.
+const MARKER_DELAY: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// How often end offsets are looked up although no promise has changed, because a log can be truncated.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) struct ProgressExchange {
+    b: Arc<Blueprint>,
+    client_id: String,
+    waker: Arc<dyn Waker>,
+    shared: Arc<SharedHorizon>,
+    /// The key of each topic in a report. It is never looked up again, so a zombie's promises do not survive a reset.
+    keys: BTreeMap<Arc<str>, u64>,
+    channel: Option<Channel>,
+    open_at: Duration,
+    /// When the channel last worked or was first needed, and whether a failure since then has been logged.
+    outage: Option<(Duration, bool)>,
+    peers: Peers,
+    /// The last report, unless an instance may have missed it.
+    sent: Option<Topics>,
+    unreported_since: Option<Duration>,
+    /// Whether reports have arrived since the promises were last compared with those in `progress`.
+    has_news: bool,
+    refresh_at: Duration,
+    progress: Progress,
+}
+
+impl ProgressExchange {
+    pub(super) fn new(
+        b: &Arc<Blueprint>,
+        client_id: &str,
+        shared: &Arc<SharedHorizon>,
+        waker: &Arc<dyn Waker>,
+    ) -> Self {
+        Self {
+            b: b.clone(),
+            client_id: format!("{client_id}-reports"),
+            waker: waker.clone(),
+            shared: shared.clone(),
+            keys: BTreeMap::new(),
+            channel: None,
+            open_at: Duration::ZERO,
+            outage: None,
+            peers: Peers::default(),
+            sent: None,
+            unreported_since: None,
+            has_news: false,
+            refresh_at: Duration::ZERO,
+            progress: Progress::default(),
+        }
+    }
+
+    pub(super) fn has_unreported_partitions(&self) -> bool {
+        self.unreported_since.is_some()
+    }
+
+    pub(super) fn replaces_markers(&self) -> bool {
+        !self.progress.markers.is_empty()
+    }
+
+    fn is_large(&self, input: &Input) -> bool {
+        input.writers.is_some() && input.partitions > self.b.config.order_limits.marker_partitions
+    }
+
+    /// Receives reports, and sends one if a thread has committed promises. With `is_due`, it reports any change.
+    pub(super) fn exchange(&mut self, admin: &mut dyn Admin, layout: &Layout, is_due: bool, now: Now) {
+        if now.elapsed < self.open_at {
+            return;
+        }
+        let channel = self.channel.take().map_or_else(|| self.open(admin, layout, now), Ok);
+        let exchanged = channel.and_then(|mut channel| {
+            self.receive(&mut channel, now)?;
+            self.send(&mut channel, layout, is_due, now.elapsed)?;
+            Ok(channel)
+        });
+        self.channel = exchanged.inspect_err(|error| self.back_off(error, now.elapsed)).ok();
+    }
+
+    fn open(&mut self, admin: &mut dyn Admin, layout: &Layout, now: Now) -> Result<Channel> {
+        self.outage.get_or_insert((now.elapsed, false));
+        if self.keys.is_empty() {
+            let cluster = admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default();
+            let names = Vec::from_iter(layout.keys().map(ToString::to_string));
+            for (name, id) in layout.keys().zip(admin.topic_ids(&names, REQUEST_TIMEOUT)?) {
+                let id = id.map_or(0, TopicId::bits);
+                self.keys
+                    .insert(name.clone(), hash64(&format!("{cluster} {name} {id}")));
+            }
+        }
+        Channel::open(&self.b, admin, &self.client_id, &self.waker, now)
+    }
+
+    fn receive(&mut self, channel: &mut Channel, now: Now) -> Result<()> {
+        for mut report in channel.receive(now.elapsed)? {
+            report.topics.retain(|key, _| self.keys.values().any(|own| own == key));
+            if report.topics.is_empty() {
+                report.seen_ms = -1;
+            }
+            self.shared.observe_time(report.seen_ms, now.wall_ms);
+            self.has_news = true;
+            if self.peers.add(report, now.elapsed) {
+                self.sent = None;
+            }
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, channel: &mut Channel, layout: &Layout, is_due: bool, now: Duration) -> Result<()> {
+        let Some(sent_at) = channel.ready_since() else {
+            return Ok(());
+        };
+        if let Some((_, true)) = self.outage.replace((now, false)) {
+            tracing::info!("the progress topic can be used again");
+        }
+        if !(self.shared.take_new_promises() || is_due) {
+            return Ok(());
+        }
+        let (topics, seen_ms) = (self.describe(layout), self.shared.max_seen_ms());
+        if self.sent.as_ref() != Some(&topics) || seen_ms > self.peers.seen_ms() || now >= sent_at + HEARTBEAT_INTERVAL
+        {
+            channel.send(seen_ms, self.sent.insert(topics).clone(), now)?;
+        }
+        Ok(())
+    }
+
+    fn describe(&self, layout: &Layout) -> Topics {
+        let describe = |(name, input): (&Arc<str>, &Input)| {
+            let position = Some(self.shared.position_of(input.lane?)).filter(|_| input.writers.is_some());
+            let reads = input.own.iter().map(|own| own.partition);
+            let report = TopicReport::new(reads, position.unwrap_or_default(), &self.shared.promises_for(name));
+            Some((*self.keys.get(name)?, report))
+        };
+        layout.iter().filter_map(describe).collect()
+    }
+
+    fn back_off(&mut self, error: &ClusterError, now: Duration) {
+        // The others may miss this instance's reports now, so all their partitions count as unreported.
+        self.peers.expire(Duration::MAX);
+        let (since, is_logged) = self.outage.get_or_insert((now, false));
+        let lasting = now.saturating_sub(*since);
+        self.open_at = now + lasting.clamp(INTERVAL, MAX_BACKOFF);
+        if (lasting >= RETURN_TIMEOUT || AUTHORIZATION_ERRORS.contains(&error.code))
+            && !std::mem::replace(is_logged, true)
+        {
+            tracing::warn!(
+                topic = Topic::progress(&self.b.config).name(),
+                %error,
+                "the progress topic cannot be used; results stay the same, but ordering costs more and has no back-pressure; \
+                 check that the topic exists and has a leader, and that the application has the ACLs READ and WRITE on it"
+            );
+        }
+    }
+
+    /// Gives up the instance's partitions at once, in case their next reader needs markers.
+    pub(super) fn close(&mut self, now: Duration) {
+        if let Some(Err(error)) = (self.channel.as_mut()).map(|channel| channel.send(-1, Topics::new(), now)) {
+            tracing::debug!(%error, "could not send the last report");
+        }
+    }
+
+    /// Tells the threads which partitions need markers, and where the slowest readers are.
+    pub(super) fn follow_readers(&mut self, layout: &Layout, now: Duration) {
+        self.peers.expire(now);
+        let is_overdue = self.unreported_since.is_some_and(|since| now >= since + MARKER_DELAY);
+        let (mut markers, mut has_unreported) = (MarkerTargets::new(), false);
+        self.progress.slowest_readers.clear();
+        for (name, input) in layout.iter().filter(|(_, input)| input.lane.is_some()) {
+            let readers = self
+                .peers
+                .readers(self.keys.get(name).copied().unwrap_or(0), input.partitions);
+            has_unreported |= readers.contains(&None);
+            if self.is_large(input) {
+                let unreported = (0..input.partitions).filter(|n| is_overdue && readers[*n as usize].is_none());
+                markers.insert(name.clone(), unreported.collect());
+            }
+            let slowest = readers.into_iter().flatten().min().filter(|_| input.writers.is_some());
+            self.progress
+                .slowest_readers
+                .extend(slowest.map(|stamp| (name.clone(), stamp)));
+        }
+        self.has_news |= has_unreported;
+        self.unreported_since = has_unreported.then(|| self.unreported_since.unwrap_or(now));
+        if *self.progress.markers != markers {
+            self.progress.markers = Arc::new(markers);
+        }
+        self.shared.publish_progress(self.progress.clone());
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        self.has_news && self.replaces_markers()
+    }
+
+    /// Passes the promises on to the threads if they can release a record, and returns whether it did.
+    ///
+    /// A promise is reported after its commit, so the writer's earlier records are below the `ends` that are looked up now.
+    pub(super) fn follow_promises(
+        &mut self,
+        layout: &Layout,
+        ends: impl FnOnce(&[TopicPartition]) -> Result<Vec<i64>>,
+        now: Duration,
+    ) -> Result<bool> {
+        let (mut partitions, mut promises) = (Vec::new(), Vec::new());
+        for (name, input) in layout.iter().filter(|(_, input)| self.is_large(input)) {
+            let Some((key, writers)) = self.keys.get(name).zip(input.writers.as_ref()) else {
+                continue;
+            };
+            let newest = Arc::<[Promise]>::from(self.peers.promises(*key, writers));
+            // Only the slowest writer matters, but the one that seems slowest may have continued with markers.
+            let is_outdated = |known: &[Promise]| match self.has_unreported_partitions() {
+                true => *known != *newest,
+                false => lowest(known) != lowest(&newest),
+            };
+            let known = input.own.first().and_then(|own| self.progress.promises.get(own));
+            if now >= self.refresh_at || known.is_none_or(|known| is_outdated(&known.promises)) {
+                partitions.extend_from_slice(&input.own);
+                promises.resize(partitions.len(), newest);
+            }
+        }
+        let (ends, has_changed) = (ends(&partitions)?, !partitions.is_empty());
+        self.has_news = false;
+        if now >= self.refresh_at {
+            self.refresh_at = now + REFRESH_INTERVAL;
+        }
+        for ((partition, promises), end) in partitions.into_iter().zip(promises).zip(ends) {
+            let end = if is_injected("PromiseWithoutEndOffset") { 0 } else { end };
+            Arc::make_mut(&mut self.progress.promises).insert(partition, ReportedPromises { promises, end });
+        }
+        if has_changed {
+            self.shared.publish_progress(self.progress.clone());
+            self.shared.wake_threads();
+        }
+        Ok(has_changed)
+    }
+
+    /// Makes the next call of `follow_promises` cover all partitions, because the instance reads others now.
+    pub(super) fn on_new_layout(&mut self) {
+        (self.refresh_at, self.has_news) = (Duration::ZERO, true);
+    }
+}
+
+/// Returns what limits a merge: the number of known writers, the lowest promise with its writer, and the lowest idle time.
+fn lowest(promises: &[Promise]) -> impl PartialEq + use<> {
+    let stamp = promises.iter().map(|promise| (promise.stamp, promise.writer)).min();
+    (
+        promises.len(),
+        stamp,
+        promises.iter().map(|promise| promise.idle_ms).min(),
+    )
+}

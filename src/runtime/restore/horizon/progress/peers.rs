@@ -1,0 +1,75 @@
+//! What the reports of all instances say together. Topics are identified by their keys in a report.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::report::Report;
+use crate::{dsl::engine::Stamp, task::order::Promise};
+
+/// The longest time between two reports of an instance.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+/// After this silence, an instance's partitions may have a reader that needs markers.
+const EXPIRY: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub(super) struct Peers {
+    /// The last report of each instance and its time of arrival, oldest first.
+    reports: Vec<(Report, Duration)>,
+    /// The highest promise of each writer of each topic. It still holds when the task has moved.
+    promises: BTreeMap<u64, BTreeMap<(u16, u16), Promise>>,
+}
+
+impl Peers {
+    /// Returns whether the sender is new.
+    pub(super) fn add(&mut self, report: Report, now: Duration) -> bool {
+        for (key, topic) in &report.topics {
+            for promise in topic.promises() {
+                let known = self
+                    .promises
+                    .entry(*key)
+                    .or_default()
+                    .entry(promise.writer)
+                    .or_insert(promise);
+                (known.stamp, known.idle_ms) = (known.stamp.max(promise.stamp), known.idle_ms.max(promise.idle_ms));
+            }
+        }
+        let senders = self.reports.len();
+        self.reports.retain(|(known, _)| known.sender != report.sender);
+        self.reports.push((report, now));
+        self.reports.len() > senders
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.reports.retain(|(_, at)| now.saturating_sub(*at) < EXPIRY);
+    }
+
+    pub(super) fn seen_ms(&self) -> i64 {
+        self.reports
+            .iter()
+            .map(|(report, _)| report.seen_ms)
+            .max()
+            .unwrap_or(-1)
+    }
+
+    /// Returns the position of each partition's reader, if it reports. A dead owner's report is older than its successor's.
+    pub(super) fn readers(&self, topic: u64, partitions: i32) -> Vec<Option<Stamp>> {
+        let mut readers = vec![None; partitions as usize];
+        for topic in self.reports.iter().filter_map(|(report, _)| report.topics.get(&topic)) {
+            for partition in topic.reads().filter(|partition| i32::from(*partition) < partitions) {
+                readers[usize::from(partition)] = Some(topic.position());
+            }
+        }
+        readers
+    }
+
+    /// Returns the promises of a topic that has `writers[n]` tasks with the writer number `n`.
+    pub(super) fn promises(&self, topic: u64, writers: &[i32]) -> Vec<Promise> {
+        let all = self
+            .promises
+            .get(&topic)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .copied();
+        all.filter(|promise| writers.get(usize::from(promise.writer.0)) > Some(&promise.writer.1.into()))
+            .collect()
+    }
+}
