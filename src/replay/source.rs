@@ -230,7 +230,8 @@ impl Reader {
         if settings.cut_over.is_none() {
             source.topology.reject_misplaced(&mut graph, |_| settings.partitions);
         }
-        let bound = source.topology.order_plan().sort_bound(&source.declared);
+        let plan = source.topology.order_plan();
+        let bound = plan.sort_bound(&source.declared);
         let (bound_ms, is_sorted) = (bound.map_or(0, millis), bound.is_some());
         let stamps = |partition| {
             (
@@ -243,6 +244,7 @@ impl Reader {
             order: match source.input.order() {
                 // All of a history is known before its first row is processed, so none has to be late.
                 RowOrder::Arrival if is_sorted && settings.cut_over.is_some() => RowOrder::Sort,
+                RowOrder::Arrival if plan.written_by.contains_key(source.declared.name()) => RowOrder::Sort,
                 order => order,
             },
             bound_ms,

@@ -223,7 +223,14 @@ impl<'a> Simulation<'a> {
             |i: &&Instance| self.plan.follower.is_none() || i.config.application_id == self.plan.config.application_id;
         let disks = self.instances.iter().filter(is_checked).map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(&self.plan, disks, self.compacted)?;
-        self.record_totals(rows)?;
+        let misfits = self.record_totals(rows);
+        // A promoted standby replica should never reread its changelog. The exception is a run that has cleaned the
+        // logs: if retention deletes records that are being restored, restoration starts again from the beginning.
+        if misfits > 0 && !self.compacted {
+            return Err(format!(
+                "{misfits} tasks restored changelog records that their standby replicas already had"
+            ));
+        }
         if let Some(external) = &self.feed.external {
             external.finish(&self.checker)?;
         }
@@ -575,8 +582,8 @@ impl<'a> Simulation<'a> {
         self.clock.advance(i64::try_from(passed_ms).unwrap_or(i64::MAX));
     }
 
-    /// Adds the totals of the run to its event counts, and checks standby takeovers.
-    fn record_totals(&mut self, rows: u64) -> StepResult {
+    /// Adds the totals of the run to its event counts, and returns how many standby replicas could not be taken over.
+    fn record_totals(&mut self, rows: u64) -> u64 {
         let (sessions, transactions) = self.cluster.timed_out();
         let metrics: Vec<MetricsSnapshot> = self.instances.iter().flat_map(Instance::metrics).collect();
         let total = |count: fn(&MetricsSnapshot) -> u64| metrics.iter().map(count).sum::<u64>();
@@ -597,14 +604,7 @@ impl<'a> Simulation<'a> {
         for (what, count) in totals {
             *world.happened.entry(what).or_default() += count;
         }
-        // A promoted standby replica should never reread its changelog. The exception is a run that has cleaned the
-        // logs: if retention deletes records that are being restored, restoration starts again from the beginning.
-        if misfits > 0 && !self.compacted {
-            return Err(format!(
-                "{misfits} tasks restored changelog records that their standby replicas already had"
-            ));
-        }
-        Ok(())
+        misfits
     }
 }
 

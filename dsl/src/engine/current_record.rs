@@ -192,7 +192,8 @@ impl TaskContext {
         }
         result
     }
-    pub(crate) fn current_time(&self) -> i64 {
+    #[doc(hidden)]
+    pub fn current_time(&self) -> i64 {
         self.record.time.get()
     }
     pub(crate) fn current_context(&self) -> RecordContext {

@@ -44,22 +44,69 @@ impl<K, V> Consumed<K, V> {
         self
     }
 
-    /// Checks [`sort_within`](Self::sort_within) against the other options, and saves the bound in `builder`.
+    /// Follows the progress of the [exact](super::StreamsBuilder::exact) application that writes the topic. Its records are
+    /// processed in timestamp order, each once that application has committed all results up to its time. While it is down
+    /// or behind, the source waits, and so do the other sources. Speeds, restarts and promotions then change no result.
+    ///
+    /// The other application needs no change, but it must be the only producer of the topic. If it has versions, name any
+    /// of them. This one needs the ACL `READ` on its topics with the prefix `APP-millstream-`, and creates
+    /// `APP-millstream-progress` if that is missing.
+    ///
+    /// - Its time advances only with its own input. If that can be quiet while other sources here are not, give it
+    ///   `EventTime::close_when_idle`.
+    /// - If it holds results, such as those of final windows, this source stays behind its clock by that hold.
+    /// - If its own input is out of order, sort it there. A record that is older than the reported progress is processed
+    ///   immediately, and counted in `millstream_out_of_order_records_total`.
+    ///
+    /// The rules of [`sort_within`](Self::sort_within) for waiting records and deployments apply. A backlog is read to its
+    /// end before its first record is processed, so `state_dir` needs room for it. The test driver processes records as
+    /// they are piped, and a replay sorts the topic.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let scores = builder.stream(Consumed::<String, i64>::from("scores").written_by("scorer"));
+    /// scores.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count().to_stream().to("scores-per-minute");
+    /// builder.build()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn written_by(mut self, application_id: impl Into<String>) -> Self {
+        self.written_by = Some(application_id.into().into());
+        self.sort_bound.get_or_insert(Duration::ZERO);
+        self
+    }
+
+    /// Checks [`sort_within`](Self::sort_within) and [`written_by`](Self::written_by) against the other options, and saves
+    /// them in `builder`.
     #[track_caller]
     pub(super) fn declare_sorting(&self, name: &Arc<str>, builder: &mut Builder) {
         let Some(bound) = self.sort_bound else { return };
-        if self.is_global {
-            builder.violation(name, "sort_within does not apply to global stores: use a table");
-        } else if matches!(self.extractor, TimestampExtractor::WallClock) {
-            builder.violation(
-                name,
-                "sort_within needs event time: remove TimestampExtractor::WallClock",
-            );
-        } else {
-            let topics = self.topics.refs().into_iter();
-            builder
-                .sort_bounds
-                .extend(topics.map(|topic| (topic.name().clone(), bound)));
+        let has_extractor = matches!(self.extractor, TimestampExtractor::Custom(_));
+        let problem = match &self.written_by {
+            _ if self.is_global => "does not apply to global stores: use a table",
+            _ if matches!(self.extractor, TimestampExtractor::WallClock) => {
+                "needs event time: remove TimestampExtractor::WallClock"
+            }
+            Some(_) if has_extractor => "follows the timestamps that the application has written: remove the extractor",
+            Some(_) if !bound.is_zero() => {
+                "already sorts the topic: move sort_within to the sources of that application"
+            }
+            _ => return self.save_sorting(name, bound, builder),
+        };
+        let option = self.written_by.as_ref().map_or("sort_within", |_| "written_by");
+        builder.violation(name, format!("{option} {problem}"));
+    }
+
+    #[track_caller]
+    fn save_sorting(&self, name: &Arc<str>, bound: Duration, builder: &mut Builder) {
+        for topic in self.topics.refs() {
+            let is_known = builder.sort_bounds.insert(topic.name().clone(), bound).is_some();
+            if is_known && builder.written_by.get(topic.name()) != self.written_by.as_ref() {
+                builder.violation(name, "another stream of its topics has a different written_by");
+            }
+            (builder.written_by).extend(self.written_by.clone().map(|id| (topic.name().clone(), id)));
         }
     }
 }

@@ -19,6 +19,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         sites: [("event_time".into(), builder.event_time_site)].into(),
         history: builder.history.clone(),
         sort_bounds: builder.sort_bounds.clone(),
+        written_by: builder.written_by.clone(),
         wrapper: builder.wrapper.clone(),
         source_aliases: builder.source_aliases.clone(),
         kept_null_keys: builder.kept_null_keys.iter().cloned().collect(),
@@ -62,7 +63,7 @@ fn merge_sources(builder: &mut Builder) {
         } else if first.max_ahead != source.max_ahead {
             "another stream of its topics has a different max_ahead"
         } else if first.sort_bound != source.sort_bound {
-            "another stream of its topics has a different sort_within"
+            "another stream of its topics has a different sort_within or written_by"
         } else if source.handles_errors {
             "set on_error and dead_letters on the first stream of its topics; they apply to all"
         } else if first.cut_over != source.cut_over {

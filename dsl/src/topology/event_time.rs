@@ -18,7 +18,7 @@ use std::time::Duration;
 ///
 /// Due work is stamped with its due time. Everything that a record or due work causes carries its stamp through all
 /// repartition topics. A reader processes the lowest stamp once every writer has promised not to send a lower one.
-/// Writers send these promises as marker records.
+/// Writers send these promises as marker records, or through the application's progress topic.
 ///
 /// An idle partition promises the highest timestamp that the application has seen on any source, after the brokers have
 /// confirmed its end offset `max_delay` later. Strict order therefore needs no synchronised clocks, and also works for
@@ -134,8 +134,9 @@ impl EventTime {
     ///
     /// # Cost
     ///
-    /// - Each record in a repartition topic grows by 24 bytes. Each writer sends at most ten markers a second to each
-    ///   partition, and one a minute while time stalls. A reader adds at most one per commit, for its checkpoint.
+    /// - Each record in a repartition topic grows by 24 bytes. With up to 16 partitions, or under at-least-once, each
+    ///   writer sends a marker to each partition whenever its time has advanced, at most once per commit or ten times a
+    ///   second. A reader adds at most one per commit, for its checkpoint.
     /// - A stream thread keeps 16 MiB of held records in memory, plus 32 KiB for each writer of each partition. The
     ///   rest goes to a temporary file in `state_dir`. After a restart or an abort, held records are read from the
     ///   topic again.
@@ -143,7 +144,8 @@ impl EventTime {
     ///   cache would let commits decide what operators see.
     /// - While time advances, threads commit at least every 500 ms, whatever `commit_interval` is. `max_task_idle` does
     ///   not apply.
-    /// - Each instance reads the group's offsets a few times a second.
+    /// - Under exactly-once, each instance writes a report to the progress topic after each commit, and reads those of
+    ///   the others. Otherwise it reads the group's offsets a few times a second.
     /// - Due work and uncached tables cost CPU.
     ///
     /// # What is not ordered
@@ -215,7 +217,7 @@ impl EventTime {
     ///   sends no further requests.
     /// - The settings are read once a minute while records arrive, which needs `DESCRIBE_CONFIGS`. Without that ACL, the
     ///   default stays 1 s.
-    /// - An instance with no task after a repartition learns of new timestamps from the committed offsets, up to 300 ms
+    /// - An instance with no task after a repartition learns of new timestamps from the progress topic, up to 200 ms
     ///   later.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.max_delay = Some(delay);

@@ -60,6 +60,7 @@ pub(crate) struct Builder {
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
+    pub(crate) written_by: super::WrittenBy,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
     pub(super) serdes: Serdes,
     /// A `JoinTopic` for each stream that was joined by a new key.

@@ -56,6 +56,7 @@ pub use analysis::{
     changelog_order::ChangelogOrder,
     keyed_inputs::KeyedInputs,
     ordering::{Lane, OrderPlan, Writer},
+    outputs::OutputPlan,
     routes::KeyRoute,
     time_dependence::InterleavingPlan,
 };
@@ -97,6 +98,8 @@ use nodes::Nodes;
 
 /// The argument of `Consumed::sort_within`, by topic.
 pub(crate) type SortBounds = std::collections::BTreeMap<Arc<str>, std::time::Duration>;
+/// The argument of `Consumed::written_by`, by topic.
+pub(crate) type WrittenBy = std::collections::BTreeMap<Arc<str>, Arc<str>>;
 
 /// One connected part of the topology; one task per partition.
 #[derive(Debug)]

@@ -130,14 +130,9 @@ impl Topic {
     }
 
     /// It is read from its end, so it works with any settings. These keep it small.
-    pub(in crate::runtime) fn progress(config: &StreamsConfig) -> Self {
+    pub(in crate::runtime) fn progress(owner: &str, config: &StreamsConfig) -> Self {
         let settings = [(POLICY, "delete"), (RETENTION, "3600000"), ("segment.ms", "14400000")];
-        Self::new(
-            Kind::Progress,
-            &manifest::progress_topic(&config.application_id),
-            config,
-            &settings,
-        )
+        Self::new(Kind::Progress, &manifest::progress_topic(owner), config, &settings)
     }
 
     /// The journal of a table keeps the last row of each key beyond the retention.

@@ -29,6 +29,7 @@ impl<'a> Simulation<'a> {
         self.script_errors = Some(Vec::new());
         let mut stage = Stage(self);
         let outcome = script(&mut stage);
+        stage.0.record_totals(0);
         stage.0.report(outcome.map(|()| (Records::new(), 0)))
     }
 }
@@ -86,6 +87,13 @@ impl Stage<'_> {
             instance.topology = topology.clone();
             instance.start_at_us = now;
         });
+    }
+
+    /// Like [`start`](Self::start), as an instance of another application.
+    pub fn start_application(&mut self, instance: usize, mut config: crate::StreamsConfig, topology: &Topology) {
+        config.adapt_to(topology);
+        self.change(instance, |instance| instance.config = config.into());
+        self.start(instance, topology);
     }
 
     /// Kills an instance and deletes its state directory.

@@ -3,6 +3,7 @@
 mod advice;
 mod backlog;
 mod broker_time;
+mod chains;
 mod custom_windows;
 mod cycles;
 mod deduplication;

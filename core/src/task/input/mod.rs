@@ -36,6 +36,8 @@ pub(crate) struct Inputs {
     selector: RecordSelector,
     placement: Placement,
     order: Option<Box<TaskOrder>>,
+    /// Without ordering, the time of the only input, while another application follows it.
+    observed_source: Option<Box<order::Source>>,
 }
 
 impl Inputs {
@@ -57,6 +59,7 @@ impl Inputs {
             selector: RecordSelector::new(max_idle),
             placement,
             order: None,
+            observed_source: None,
         }
     }
 

@@ -12,8 +12,8 @@ use crate::{
         input::{
             Input,
             order::{
-                BlockedTask, ChunkStore, Horizon, IdleCheck, MarkerTargets, OrderProgress, Promise, ReportedPromises,
-                SendLimit, version::Instruction,
+                BlockedTask, ChunkStore, Completion, Horizon, IdleCheck, MarkerTargets, OrderProgress, Promise,
+                ReportedPromises, SendLimit, version::Instruction,
             },
         },
         output::TaskCollector,
@@ -78,6 +78,12 @@ impl Task {
         let on_idle_time = |source, time| self.time.advance_source_time(source, time);
         let is_ready = order.update_promises(inputs, &self.ops, (horizon, buffer), now, on_idle_time)?;
         Ok(order.advance_warm_start(inputs, &mut self.ops, &mut self.logs) || is_ready)
+    }
+
+    /// Returns how far the task is, after [`follow`](Self::follow). That holds for its output once it has committed.
+    #[doc(hidden)]
+    pub fn completion(&mut self, horizons: &[Horizon], check: &IdleCheck, now: Now) -> Option<Completion> {
+        self.inputs.completion(&self.ops.graph, (horizons, check), now)
     }
 
     /// Seeks back to the position of each input that has finished reading ahead.

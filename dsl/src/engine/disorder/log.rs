@@ -133,7 +133,11 @@ impl SourceDisorder {
                 "{problem}; requests cannot be sorted, so use their Kafka timestamps with message.timestamp.type=LogAppendTime"
             );
         }
-        let mut text = format!("{problem}; set `.sort_within({unit}({value}))` on the Consumed of that source");
+        let place = match &need.written_by {
+            Some(application) => format!("the sources of {application}, and let no other producer write the topic"),
+            None => "the Consumed of that source".to_owned(),
+        };
+        let mut text = format!("{problem}; set `.sort_within({unit}({value}))` on {place}");
         if !need.is_ordered {
             text += ", with EventTime::ordered()";
         }

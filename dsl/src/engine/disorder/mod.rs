@@ -32,6 +32,8 @@ pub(crate) struct OrderNeed {
     pub(crate) is_by_key: bool,
     /// The argument of `Consumed::sort_within`. Records are sorted before they reach the source.
     pub(crate) sorted_within_ms: Option<i64>,
+    /// The argument of `Consumed::written_by`.
+    pub(crate) written_by: Option<Arc<str>>,
     /// Whether the source reads requests, which cannot be sorted.
     pub(crate) reads_requests: bool,
     /// Whether the topology promises any order. Otherwise disorder is normal, as in Kafka Streams, and logged at level INFO.

@@ -177,7 +177,10 @@ impl StreamsBuilder {
         let input = self.stream(consumed);
         let builder = &mut *self.inner.borrow_mut();
         if is_sorted {
-            builder.violation(&input.name, "requests are answered as they arrive: remove sort_within");
+            builder.violation(
+                &input.name,
+                "requests are answered as they arrive: remove sort_within or written_by",
+            );
         }
         // Another stream of the topic would see every retry, so it must not share this source.
         builder.stream_sources.pop();

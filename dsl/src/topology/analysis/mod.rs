@@ -8,6 +8,7 @@
 //! - `deadlines` decides which records advance the clock of a store with timers or a TTL.
 //! - `order_needs` finds the sources whose records must not be behind their partition.
 //! - `changelog_order` orders the changelogs from downstream to upstream, for at-least-once.
+//! - `outputs` finds the tasks that write each output topic, and how far its timestamps can be behind them.
 //! - `own_updates` reorders the children of a fork or the topics of a lane.
 //! - `exact_rules` derives the rules that an exact topology applies at run time.
 pub(super) mod changelog_order;
@@ -18,6 +19,7 @@ pub(super) mod flow;
 pub(super) mod keyed_inputs;
 mod order_needs;
 pub(super) mod ordering;
+pub(super) mod outputs;
 pub(super) mod own_updates;
 pub(super) mod routes;
 pub(super) mod time_dependence;

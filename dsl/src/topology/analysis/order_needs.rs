@@ -54,6 +54,7 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
             .get(topics.first()?.name())
             .copied()
             .map(whole_millis),
+        written_by: writer.written_by.get(topics.first()?.name()).cloned(),
         reads_requests: reached.iter().any(|n| nodes[*n].operator.requests == Requests::Admits),
         is_ordered: writer.event_time.ordered,
     })

@@ -12,7 +12,7 @@ use std::{
 
 use super::time_flow::TimeFlow;
 use crate::topology::{
-    Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter,
+    Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter, WrittenBy,
     derivation::senders,
     group::groups,
     node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
@@ -31,6 +31,8 @@ pub struct OrderPlan {
     pub lanes: Vec<Lane>,
     pub writers: Vec<Writer>,
     pub sort_bounds: SortBounds,
+    /// These topics also have a sort bound, of zero.
+    pub written_by: WrittenBy,
 }
 
 /// Inputs of a sub-topology that are processed in event-time order.
@@ -102,9 +104,10 @@ pub(crate) fn prepare(writer: &mut TopologyWriter) {
             writer.invalid_argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
         }
         if let Some(topic) = writer.sort_bounds.keys().next().cloned() {
+            let option = writer.written_by.get(&topic).map_or("sort_within", |_| "written_by");
             writer.invalid_argument(
                 &topic,
-                "sort_within requires StreamsBuilder::exact() or EventTime::ordered()",
+                format!("{option} requires StreamsBuilder::exact() or EventTime::ordered()"),
             );
         }
         return;
@@ -237,7 +240,7 @@ pub(super) fn plan(
     if !writer.event_time.ordered {
         return (plan, lanes_by_node, conflicts);
     }
-    plan.sort_bounds = writer.sort_bounds.clone();
+    (plan.sort_bounds, plan.written_by) = (writer.sort_bounds.clone(), writer.written_by.clone());
     let sources = sources_to_order(writer, groups, time);
     let feeds = feeds(&sources);
     let labels = lane_labels(&sources, &feeds, &mut conflicts);

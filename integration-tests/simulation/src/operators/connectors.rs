@@ -28,7 +28,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
         _ => return copy(setup),
     }
     let others = [asynchronous::SUITE, timers::SUITE, rolling::SUITE, requests::SUITE];
-    let Case { simulator, check } = (setup.pick(&others.map(|suite| suite.case)))(setup)?;
+    let Case { simulator, check, .. } = (setup.pick(&others.map(|suite| suite.case)))(setup)?;
     Ok(Case::new(simulator.through_adapters(&[OUTPUT], true), check))
 }
 

@@ -1,6 +1,7 @@
 //! Compares operators with naive models under all faults. Each suite generates a random test case from the seed.
 
 mod asynchronous;
+mod chains;
 mod connectors;
 mod requests;
 mod rolling;
@@ -11,7 +12,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use millstream::prelude::*;
-use millstream::testing::{Run, Simulator};
+use millstream::testing::{Run, Simulator, Stage};
 
 use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SeedRng, commits_when_idle, guarantee, in_group, pick};
@@ -28,6 +29,7 @@ pub const SUITES: &[Suite] = &[
     requests::SUITE,
     connectors::SUITE,
     service::SUITE,
+    chains::SUITE,
 ];
 
 pub(super) const REQUIRED_EVENTS: [&str; 4] = [
@@ -54,8 +56,12 @@ pub struct Suite {
 /// Checks a run, and returns the number of compared results.
 type Check = Box<dyn Fn(&Run) -> Result<u64, String>>;
 
+/// Drives a simulation, and checks its results.
+type Script = Box<dyn FnOnce(&mut Stage<'_>) -> Result<(), String>>;
+
 struct Case {
     simulator: Simulator,
+    script: Option<Script>,
     check: Check,
 }
 
@@ -63,6 +69,7 @@ impl Case {
     fn new(simulator: Simulator, check: impl Fn(&Run) -> Result<u64, String> + 'static) -> Self {
         Self {
             simulator,
+            script: None,
             check: Box::new(check),
         }
     }
@@ -153,11 +160,15 @@ impl Suite {
     /// # Errors
     /// Returns a description of the violation. With `keeps_trace`, the simulator's trace precedes it.
     pub fn run(&self, seed: u64, keeps_trace: bool) -> Result<(Run, u64), String> {
-        let Case { simulator, check } = (self.case)(&mut Setup::new(seed))?;
-        let run = if keeps_trace {
-            simulator.trace(seed)
-        } else {
-            simulator.run(seed)
+        let Case {
+            simulator,
+            script,
+            check,
+        } = (self.case)(&mut Setup::new(seed))?;
+        let run = match script {
+            Some(script) => simulator.script(seed, keeps_trace, script),
+            None if keeps_trace => simulator.trace(seed),
+            None => simulator.run(seed),
         };
         let run = run.map_err(|failure| format!("{}{failure}", failure.trace().unwrap_or_default()))?;
         let compared = check(&run)

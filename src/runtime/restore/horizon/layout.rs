@@ -16,13 +16,24 @@ pub(super) type Layout = BTreeMap<Arc<str>, Input>;
 
 #[derive(PartialEq)]
 pub(super) struct Input {
+    pub(super) subtopology: u32,
     pub(super) partitions: i32,
     /// The index of the lane that reads it, unless the topic needs no ordering.
     pub(super) lane: Option<usize>,
-    /// The partitions that this instance's tasks read in that lane.
+    /// The partitions that this instance's tasks read.
     pub(super) own: Vec<TopicPartition>,
     /// For a repartition topic, the number of tasks of each writer.
     pub(super) writers: Option<Vec<i32>>,
+}
+
+/// Returns the topics that need a horizon, each with its sub-topology: those of the lanes, and those from which results derive
+/// that another application can follow.
+pub(super) fn topics(topology: &Topology) -> Vec<(u32, TopicRef)> {
+    let (plan, outputs) = (topology.order_plan(), topology.output_plans());
+    let all =
+        (topology.subtopologies().iter()).flat_map(|part| part.sources.iter().map(|topic| (part.id, topic.clone())));
+    all.filter(|(id, topic)| plan.lane_of(topic).is_some() || outputs.values().any(|o| o.subtopologies.contains(id)))
+        .collect()
 }
 
 /// Returns `None` if a topic is missing. Its tasks report that.
@@ -31,21 +42,21 @@ pub(super) fn look_up(
     (topology, application_id): (&Topology, &str),
     tasks: &BTreeSet<TaskId>,
 ) -> cluster::Result<Option<Layout>> {
-    let plan = topology.order_plan();
-    let names = Vec::from_iter(plan.sources.iter().map(|topic| topic.full_name(application_id)));
+    let (plan, topics) = (topology.order_plan(), topics(topology));
+    let names = Vec::from_iter(topics.iter().map(|(_, topic)| topic.full_name(application_id)));
     let counts = BTreeMap::from_iter(admin.partition_counts(&names, REQUEST_TIMEOUT)?);
     let count = |topic: &TopicRef| counts.get(&topic.full_name(application_id)).copied().filter(|n| *n > 0);
-    let input = |(topic, name): (&TopicRef, String)| {
-        let (name, partitions, lane) = (Arc::<str>::from(name), count(topic)?, plan.lane_of(topic));
-        let subtopology = lane.map(|lane| plan.lanes[lane].subtopology);
-        let own = (tasks.iter()).filter(|task| Some(task.subtopology) == subtopology && task.partition < partitions);
+    let input = |((subtopology, topic), name): (&(u32, TopicRef), String)| {
+        let (name, partitions) = (Arc::<str>::from(name), count(topic)?);
+        let own = (tasks.iter()).filter(|task| task.subtopology == *subtopology && task.partition < partitions);
         let writers = plan.writers_of(topic).map(|(_, writer)| {
             let inputs = writer.lanes.iter().flat_map(|lane| &plan.lanes[*lane].topics);
             inputs.filter_map(count).max().unwrap_or(0)
         });
         let input = Input {
+            subtopology: *subtopology,
             partitions,
-            lane,
+            lane: plan.lane_of(topic),
             own: own
                 .map(|task| TopicPartition::new(name.clone(), task.partition))
                 .collect(),
@@ -53,10 +64,14 @@ pub(super) fn look_up(
         };
         Some((name, input))
     };
-    Ok(plan.sources.iter().zip(names).map(input).collect())
+    // A missing topic without a lane must not stall the lanes. The outputs that depend on it get no reports.
+    let inputs = topics.iter().zip(names);
+    let inputs = inputs.filter(|((_, topic), _)| plan.lane_of(topic).is_some() || count(topic).is_some());
+    Ok(inputs.map(input).collect())
 }
 
+/// Returns all partitions that lanes read.
 pub(super) fn partitions(layout: &Layout) -> impl Iterator<Item = TopicPartition> {
-    let topics = layout.iter();
+    let topics = layout.iter().filter(|(_, input)| input.lane.is_some());
     topics.flat_map(|(name, input)| (0..input.partitions).map(|n| TopicPartition::new(name.clone(), n)))
 }

@@ -7,14 +7,15 @@
 //!
 //! In an exact topology a time counts only once the wall clock has reached it, so that a fast clock makes no other record late.
 //!
-//! Two kinds of topic can lag by more than `max_delay`, and have their own horizons. That of a source connector never
-//! exceeds the watermark that the connector has committed. That of a sorted source is delayed by its bound.
+//! Three kinds of topic can lag by more than `max_delay`, and have their own horizons. That of a source connector never
+//! exceeds the watermark that the connector has committed. That of a sorted source is delayed by its bound. That of a source
+//! with `written_by` is what the other application reports. For such reports, the topics without a lane get a horizon too.
 
+mod delayed;
 mod layout;
 mod max_delay;
 mod progress;
 mod shared;
-mod sorted;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -22,23 +23,27 @@ use std::{
     time::Duration,
 };
 
+use delayed::DelayedTopics;
 use layout::Layout;
 use max_delay::MaxDelay;
-use progress::ProgressExchange;
+use progress::{ProgressExchange, Upstream};
 pub(crate) use shared::SharedHorizon;
 use shared::{Horizons, Progress};
-use sorted::SortedTopics;
 
 use crate::{
     clock::{Now, before},
     cluster::{
         self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker,
     },
-    dsl::engine::{Topology, mutants::is_injected, repeats},
+    dsl::{
+        engine::{Topology, mutants::is_injected, repeats},
+        topology::manifest::progress_topic,
+    },
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
         Next,
+        io::retry::AUTHORIZATION_ERRORS,
         shared::{blueprint::Blueprint, connectors::Connectors, state_machine::StateMachine, stop_flags::StopFlags},
     },
     task::order::{HistoryPhase, Horizon, IdleCheck, time_seen},
@@ -53,6 +58,8 @@ const MAX_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Brokers log each request that they deny.
+const DENIED_INTERVAL: Duration = Duration::from_secs(300);
 const BACKOFF: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -64,7 +71,11 @@ pub(crate) struct HorizonTracker {
     state: Arc<StateMachine>,
     connectors: Arc<Connectors>,
     stop: Arc<StopFlags>,
-    sorted: SortedTopics,
+    sorted: DelayedTopics,
+    unordered: DelayedTopics,
+    upstream: Vec<Upstream>,
+    /// When to look for the progress topic. A topology without lanes needs no horizon until a reader has created that.
+    dormant_until: Option<Duration>,
     /// The times of the topics that have their own horizon, at the last lookup.
     by_topic: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
@@ -100,15 +111,16 @@ pub(crate) struct HorizonTracker {
 }
 
 impl HorizonTracker {
-    /// Returns `None` if the topology has nothing to order.
+    /// Returns `None` if the topology has nothing to order, and no output that another application can follow.
     pub(in crate::runtime) fn new(
         b: &Arc<Blueprint>,
         client_id: &str,
         shared: Arc<SharedHorizon>,
         waker: Arc<dyn Waker>,
     ) -> Result<Option<Self>> {
-        let plan = b.topology.order_plan();
-        if plan.lanes.is_empty() {
+        let (plan, topics) = (b.topology.order_plan(), layout::topics(&b.topology));
+        let is_dormant = plan.lanes.is_empty();
+        if is_dormant && (topics.is_empty() || !b.config.exactly_once() || b.config.group.with_kafka_streams) {
             return Ok(None);
         }
         if b.config.group.with_kafka_streams {
@@ -118,11 +130,16 @@ impl HorizonTracker {
                 .advised("enable ordering after the last Kafka Streams instance has left"));
         }
         b.state.set_awaits_history(b.topology.history_plan().cut_over.is_some());
-        let progress =
-            (b.config.reports_progress(&b.topology)).then(|| ProgressExchange::new(b, client_id, &shared, &waker));
+        let reports = is_dormant || b.config.reports_progress(&b.topology);
+        let progress = reports.then(|| ProgressExchange::new(b, client_id, &shared, &waker));
         if progress.is_none() {
             shared.publish_progress(Progress::default());
         }
+        if !is_dormant {
+            shared.activate();
+        }
+        let unordered = topics.iter().filter(|(_, topic)| plan.lane_of(topic).is_none());
+        let delay = b.topology.event_time().producer_delay();
         Ok(Some(Self {
             topology: b.topology.clone(),
             application_id: b.config.application_id.clone(),
@@ -130,7 +147,14 @@ impl HorizonTracker {
             state: b.state.clone(),
             connectors: b.connectors.clone(),
             stop: b.stop.clone(),
-            sorted: SortedTopics::new(&b.topology),
+            sorted: DelayedTopics::new(
+                plan.sort_bounds
+                    .iter()
+                    .map(|(topic, bound)| (topic.to_string(), *bound)),
+            ),
+            unordered: DelayedTopics::new(unordered.map(|(_, topic)| (topic.name().to_string(), delay))),
+            upstream: Upstream::all(b, client_id, &waker)?,
+            dormant_until: is_dormant.then_some(Duration::ZERO),
             by_topic: BTreeMap::new(),
             group: b
                 .cluster
@@ -157,7 +181,14 @@ impl HorizonTracker {
     }
 
     pub(in crate::runtime) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Next {
+        if let Some(at) = self.await_reader(admin, now.elapsed) {
+            return Next::WaitUntil(at);
+        }
         let (is_regular, known_ms) = (now.elapsed >= self.step_at, self.max_seen_ms);
+        for upstream in &mut self.upstream {
+            upstream.step(admin, now.elapsed);
+            (upstream.times()).for_each(|(_, time)| self.shared.observe_time(time, now.wall_ms));
+        }
         let next = self.step_horizon(admin, now);
         let Some(progress) = self.progress.as_mut().filter(|_| !self.layout.is_empty()) else {
             return next;
@@ -189,6 +220,22 @@ impl HorizonTracker {
             Next::WaitUntil(at) if progress.has_news() => Next::WaitUntil(at.min(self.promises_at)),
             next => next,
         }
+    }
+
+    /// Returns when to look again, while the tracker is dormant.
+    fn await_reader(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
+        if self.dormant_until.is_some_and(|at| at <= now) {
+            self.dormant_until = match admin.partition_counts(&[progress_topic(&self.application_id)], REQUEST_TIMEOUT)
+            {
+                Ok(found) if !found.is_empty() => {
+                    self.shared.activate();
+                    None
+                }
+                Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) => Some(now + DENIED_INTERVAL),
+                _ => Some(now + REFRESH_INTERVAL),
+            };
+        }
+        self.dormant_until
     }
 
     pub(in crate::runtime) fn close(&mut self, now: Now) {
@@ -281,7 +328,7 @@ impl HorizonTracker {
             self.upcoming_times.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
         }
-        let by_topic = self.topic_times(now.elapsed);
+        let by_topic = self.topic_times(now);
         if self.shared.take_lookup_request() || by_topic != self.by_topic {
             (self.by_topic, self.refresh_at) = (by_topic, now.elapsed);
         }
@@ -334,7 +381,8 @@ impl HorizonTracker {
         }
         self.needs_probe |= self.state.awaits_history()
             || (self.progress.as_ref()).is_none_or(ProgressExchange::has_unreported_partitions);
-        if self.needs_probe && !self.layout.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
+        let has_lanes = self.layout.values().any(|input| input.lane.is_some());
+        if self.needs_probe && has_lanes && self.probe_at.take_if(|at| *at <= now).is_some() {
             self.needs_probe = false;
             let unordered = self.unordered_bounds.iter().flatten().map(|(partition, _)| partition);
             self.group.send(GroupRequest::fetch_offsets(
@@ -399,10 +447,13 @@ impl HorizonTracker {
         let live = self
             .live_at
             .map(|at| round_down(max_seen_ms + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
-        let idle = settings
-            .idle_delay()
-            .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
-        live.into_iter().chain(idle).fold(max_seen_ms, i64::max)
+        (live.into_iter().chain(self.idle_target(delay, now))).fold(max_seen_ms, i64::max)
+    }
+
+    /// Returns the time that `close_when_idle` allows after `delay`.
+    fn idle_target(&self, delay: Duration, now: Now) -> Option<i64> {
+        let idle = self.topology.event_time().idle_delay()?;
+        Some(round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle))
     }
 
     /// Returns whether a producer may be behind, or have a fast clock, without making any record late.
@@ -410,12 +461,19 @@ impl HorizonTracker {
         self.topology.event_time().is_exact() && !self.max_delay.uses_broker_time()
     }
 
-    fn topic_times(&mut self, now: Duration) -> BTreeMap<String, i64> {
+    fn topic_times(&mut self, now: Now) -> BTreeMap<String, i64> {
         let elapsed_delay = match self.stop.is_finishing() {
             true => Duration::MAX,
             false => self.max_delay.get(),
         };
-        let mut times = self.sorted.advance(self.time, elapsed_delay, now);
+        let mut times = self.sorted.advance(self.time, elapsed_delay, now.elapsed);
+        let idle_ms = self.idle_target(self.topology.event_time().producer_delay(), now);
+        let unordered_ms = idle_ms.unwrap_or(-1).max(self.shared.unordered_ms());
+        times.extend((self.unordered).advance(unordered_ms.max(self.max_seen_ms), Duration::ZERO, now.elapsed));
+        for (topic, time) in self.upstream.iter().flat_map(Upstream::times) {
+            let ended_ms = if self.stop.is_finishing() { self.time } else { -1 };
+            times.insert(topic.clone(), time.max(ended_ms));
+        }
         for topic in self.connectors.sources.iter().map(|source| &source.endpoint.topic) {
             if let Some(watermark) = self.connectors.watermark_ms(topic) {
                 let time = times.entry(topic.clone()).or_insert(self.time);
@@ -449,6 +507,12 @@ impl HorizonTracker {
                 max_delay: self.max_delay.get(),
                 awaits_unsorted: self.distrusts_producers(),
                 has_input_ended: self.stop.is_finishing(),
+            },
+            unordered_check: IdleCheck {
+                looked_up_at: now,
+                max_delay: self.topology.event_time().producer_delay(),
+                awaits_unsorted: true,
+                has_input_ended: false,
             },
             has_short_delay: self.max_delay.is_short(),
             by_topic,

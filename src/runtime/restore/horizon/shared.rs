@@ -25,9 +25,11 @@ const MAX_FUTURE_TIMES: usize = 4_096;
 #[derive(Default)]
 pub(in crate::runtime) struct Horizons {
     pub(super) common: Horizon,
-    /// One horizon for each topic that is sorted, or that a source connector writes.
+    /// One horizon for each topic that is sorted, that a source connector writes, or that is read without ordering.
     pub(super) by_topic: Vec<Horizon>,
     pub(super) check: IdleCheck,
+    /// The same for the tasks without ordering.
+    pub(super) unordered_check: IdleCheck,
     /// See [`MaxDelay::is_short`](super::max_delay::MaxDelay::is_short).
     pub(in crate::runtime) has_short_delay: bool,
 }
@@ -52,6 +54,16 @@ impl Horizons {
         }
         Ok(task.follow(&self.common, buffer, now)? || is_ready)
     }
+
+    /// Returns the time up to which a task has done all its work.
+    pub(in crate::runtime) fn completed_ms(&self, task: &mut Task, shared: &SharedHorizon, now: Now) -> Option<i64> {
+        let completion = task.completion(&self.by_topic, &self.unordered_check, now)?;
+        shared.observe_unordered_time(completion.unordered_ms);
+        if completion.needs_lookup {
+            shared.request_lookup(false);
+        }
+        Some(completion.time_ms)
+    }
 }
 
 /// What the progress topic means for the tasks. The default is right for an instance that does not use it.
@@ -71,10 +83,16 @@ struct ThreadProgress {
     /// For each lane of the order plan, the lowest promise among those tasks.
     positions: Vec<Stamp>,
     promises: Vec<(Arc<str>, Promise)>,
+    /// The time up to which each task has committed all its work.
+    completed: Vec<(TaskId, i64)>,
 }
 
 pub(crate) struct SharedHorizon {
+    /// Whether the tracker runs.
+    is_active: AtomicBool,
     max_seen_ms: AtomicI64,
+    /// The highest time of the tasks without ordering. It has no part in the clock.
+    unordered_ms: AtomicI64,
     /// Whether a time that is ahead of the wall clock is kept in `future_times` until it is due.
     defers_future_times: AtomicBool,
     future_times: Mutex<BTreeSet<i64>>,
@@ -93,7 +111,9 @@ pub(crate) struct SharedHorizon {
 impl SharedHorizon {
     pub(in crate::runtime) fn new(tracker: Arc<dyn Waker>) -> Self {
         Self {
+            is_active: AtomicBool::new(false),
             max_seen_ms: AtomicI64::new(-1),
+            unordered_ms: AtomicI64::new(-1),
             defers_future_times: AtomicBool::new(true),
             future_times: Mutex::default(),
             current: Mutex::default(),
@@ -108,6 +128,15 @@ impl SharedHorizon {
 
     fn threads(&self) -> MutexGuard<'_, BTreeMap<usize, ThreadProgress>> {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn activate(&self) {
+        self.is_active.store(true, SeqCst);
+        self.wake_threads();
+    }
+
+    pub(in crate::runtime) fn is_active(&self) -> bool {
+        self.is_active.load(SeqCst)
     }
 
     pub(in crate::runtime) fn add_thread(&self, index: usize, waker: Arc<dyn Waker>) {
@@ -132,6 +161,24 @@ impl SharedHorizon {
         let threads = self.threads();
         let positions = threads.values().filter_map(|thread| thread.positions.get(lane));
         positions.min().copied().unwrap_or_default()
+    }
+
+    pub(in crate::runtime) fn set_completed(&self, index: usize, completed: &[(TaskId, i64)]) {
+        if let Some(thread) = self.threads().get_mut(&index) {
+            completed.clone_into(&mut thread.completed);
+        }
+    }
+
+    pub(super) fn completed(&self) -> BTreeMap<TaskId, i64> {
+        BTreeMap::from_iter(self.threads().values().flat_map(|thread| &thread.completed).copied())
+    }
+
+    pub(super) fn observe_unordered_time(&self, time: i64) {
+        self.unordered_ms.fetch_max(time, SeqCst);
+    }
+
+    pub(super) fn unordered_ms(&self) -> i64 {
+        self.unordered_ms.load(SeqCst)
     }
 
     /// Has the promises of a thread's tasks reported. Call it after their commit.

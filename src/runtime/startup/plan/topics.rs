@@ -116,7 +116,11 @@ fn list(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Plan) -> Known<
     if review.is_some_and(|review| !matches!(review.stored, StoredManifest::Forbidden)) {
         plan.topics.push(Topic::manifest(config));
     }
-    (plan.topics).extend(config.reports_progress(cx.topology).then(|| Topic::progress(config)));
+    (plan.topics).extend(
+        config
+            .reports_progress(cx.topology)
+            .then(|| Topic::progress(&config.application_id, config)),
+    );
     // The leader of a classic group may still reject this topology, and then none of its topics may exist.
     let lacks_topics = review.is_some() && matches!(layout.status, Some((MISSING_INTERNAL_TOPICS, _)));
     Ok(lacks_topics && !(config.group.is_classic() && cx.facts.has_members()?))

@@ -226,10 +226,7 @@ impl Committer {
             self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
         if crate::dsl::engine::mutants::is_injected("PromiseBeforeCommit") {
-            self.cx
-                .updater
-                .horizon
-                .report_promises(self.cx.index, parts.tasks.running());
+            parts.executor.committed(parts.tasks);
         }
         self.cx.metrics.committing.fetch_or(self.thread_bit(), SeqCst);
         self.commit_offsets(offsets);
@@ -314,8 +311,7 @@ impl Committer {
                         self.cx.updater.processed.record_commit(partition, offset);
                     }
                 }
-                // Tasks make no promise while a commit is in flight, so this one covers them all.
-                self.cx.updater.horizon.report_promises(self.cx.index, tasks.running());
+                parts.executor.committed(tasks);
                 self.await_repartitioned(tasks);
                 self.output.forget_positions();
                 self.end_overlap();

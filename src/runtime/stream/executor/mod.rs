@@ -53,6 +53,8 @@ pub(super) struct TaskExecutor {
     markers_sent_at: Duration,
     marker_targets: Arc<MarkerTargets>,
     share_tasks_at: Duration,
+    /// The time up to which each task had done all its work after the last round.
+    completed: Vec<(TaskId, i64)>,
     back_pressure: back_pressure::BackPressure,
     table_wait: versioned_tables::TableWait,
     reply_delay: reply_store_delay::ReplyStoreDelay,
@@ -71,6 +73,7 @@ impl TaskExecutor {
             markers_sent_at: Duration::ZERO,
             marker_targets: Arc::default(),
             share_tasks_at: Duration::ZERO,
+            completed: Vec::new(),
             back_pressure: back_pressure::BackPressure::default(),
             table_wait: versioned_tables::TableWait::default(),
             reply_delay: reply_store_delay::ReplyStoreDelay::new(&cx),
@@ -86,6 +89,7 @@ impl TaskExecutor {
 
     pub(super) fn aborted(&mut self) {
         self.interleaving.aborted();
+        self.completed.clear();
     }
 
     pub(super) fn is_paused(&self, now: Now) -> bool {

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
-    dsl::engine::Stamp,
+    dsl::engine::{Stamp, mutants::is_injected},
     error::Result,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
     task::{Task, order::version::Step},
@@ -23,10 +23,20 @@ const SHARE_INTERVAL: Duration = Duration::from_millis(20);
 impl Drop for TaskExecutor {
     fn drop(&mut self) {
         self.cx.updater.horizon.set_tasks(self.cx.index, Vec::new(), Vec::new());
+        self.cx.updater.horizon.set_completed(self.cx.index, &[]);
     }
 }
 
 impl TaskExecutor {
+    /// Has the progress of the thread's tasks reported, after their commit. They make no promise while it is in flight.
+    pub(in crate::runtime::stream) fn committed(&self, manager: &TaskManager) {
+        let shared = &self.cx.updater.horizon;
+        if shared.is_active() {
+            shared.set_completed(self.cx.index, &self.completed);
+            shared.report_promises(self.cx.index, manager.running());
+        }
+    }
+
     /// Tells the horizon tracker which tasks the thread has, and how far they are.
     fn share_tasks(&mut self, manager: &TaskManager, now: Now) {
         if now.elapsed < self.share_tasks_at {
@@ -70,7 +80,7 @@ impl TaskExecutor {
         (commits_early, next_commit): (bool, Duration),
         work: &mut RoundOutcome,
     ) -> Result<Option<Duration>> {
-        if self.cx.topology.order_plan().lanes.is_empty() {
+        if !self.cx.updater.horizon.is_active() {
             return Ok(None);
         }
         self.share_tasks(manager, now);
@@ -95,6 +105,7 @@ impl TaskExecutor {
             false => since_markers >= PUBLISH_WITHIN,
         };
         let mut publishes = false;
+        self.completed.clear();
         let Runnable {
             mut slots, consumer, ..
         } = manager.runnable();
@@ -108,6 +119,8 @@ impl TaskExecutor {
                 .is_some_and(|reports| task.follow_reports(&reports.promises));
             let is_ready = horizon.apply(task, shared, config.buffered_records, now)? || has_promises;
             work.made_progress |= is_ready && !self.cx.stop.is_paused();
+            let completed_ms = horizon.completed_ms(task, shared, now);
+            self.completed.extend(completed_ms.map(|time| (task.id(), time)));
             let progress = task.take_order_progress();
             let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
             for seen in progress.newly_seen_ms.into_iter().chain(announced_ms) {
@@ -119,6 +132,9 @@ impl TaskExecutor {
                 self.markers_sent_at = now.elapsed;
                 publishes |= config.exactly_once();
             }
+        }
+        if !manager.running().any(Task::is_dirty) || is_injected("OutputTimeBeforeCommit") {
+            shared.set_completed(self.cx.index, &self.completed);
         }
         work.made_progress |= self.follow_role(manager, now)?;
         work.wake_by(now.elapsed + MARKER_INTERVAL);

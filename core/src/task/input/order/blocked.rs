@@ -12,6 +12,8 @@ pub struct BlockedTask {
     pub topic: Arc<str>,
     /// The slowest task that writes to the topic. `None` if the task waits for the brokers, or the topic is a source topic.
     pub writer: Option<Arc<str>>,
+    /// The application that `Consumed::written_by` names for the topic.
+    pub application: Option<Arc<str>>,
     /// The number of fetched records that are waiting.
     pub records: u64,
     /// How long the writer or topic has made no progress.
@@ -28,13 +30,18 @@ impl fmt::Display for BlockedTask {
             "task {task} holds {records} records and has waited {} s for ",
             self.lasting.as_secs()
         )?;
-        match &self.writer {
-            Some(writer) => write!(
+        match (&self.writer, &self.application) {
+            (_, Some(application)) => write!(
+                f,
+                "the application {application}, which writes to {topic}: check that it runs and makes progress; \
+                 if its input is quiet, give it EventTime::close_when_idle"
+            ),
+            (Some(writer), None) => write!(
                 f,
                 "task {writer}, which writes to {topic}: check that it is assigned, restored and not paused; \
                  if its input is idle, it waits for EventTime::max_delay"
             ),
-            None => write!(
+            (None, None) => write!(
                 f,
                 "the end of {topic}: check that it is readable and has no open transaction"
             ),

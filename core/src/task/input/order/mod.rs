@@ -7,6 +7,7 @@
 //! - *Due work* is work that time triggers, such as emitting the result of a closed window.
 
 mod blocked;
+mod completion;
 mod history;
 mod idleness;
 mod input;
@@ -27,11 +28,13 @@ pub mod version;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 pub use blocked::BlockedTask;
+pub use completion::Completion;
 pub use idleness::IdleCheck;
 pub(super) use input::InputOrder;
 pub use promises::OrderProgress;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use reports::{MarkerTargets, Promise, ReportedPromises, SendLimit};
+pub(super) use source::Source;
 
 pub use crate::task::{
     format::{
@@ -48,7 +51,6 @@ pub type Holdup = BlockedTask;
 use {
     lane::{Lane, LaneOutlook},
     merge::Merge,
-    source::Source,
 };
 
 use super::{Input, Inputs, TaskLogs};

@@ -33,6 +33,9 @@ const BEHIND_WARNING: &str = "results wait for a partition whose timestamps adva
 const OWN_OUTPUT_WARNING: &str = "records of a topic that the topology also writes are processed out of order, possibly after \
     timers have fired and their windows have closed; for the topology's own records, that is what Risk::Feedback accepts, and \
     only repartition() avoids it; for those of other producers, raise EventTime::max_delay";
+const WRITER_WARNING: &str = "records are older than the progress of the application that written_by names, and are processed out of \
+    order, possibly after their windows have closed; sort the input of that application, and let no other producer write the \
+    topic; if it was reset, reset this application too";
 const IMPLAUSIBLE_WARNING: &str = "timestamps are more than a day ahead of the clock and are ignored for ordering; check that they are \
     in milliseconds, or reject them with Consumed::max_ahead";
 const UNSTAMPED_WARNING: &str =
@@ -205,6 +208,12 @@ impl TaskOrder {
             task: ops.name.clone(),
             topic: input.partition.topic.clone(),
             writer: upstream.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
+            application: self
+                .topology
+                .order_plan()
+                .written_by
+                .get(&input.partition.topic)
+                .cloned(),
             records: lane.inputs.iter().map(|n| inputs[*n].unprocessed_count()).sum(),
             lasting: now.saturating_sub(since),
         })
@@ -312,11 +321,11 @@ impl Input {
                 warn(
                     &mut source.late_records.0,
                     Some(source.late_records.1),
-                    Some(delays),
-                    if source.is_own_output {
-                        OWN_OUTPUT_WARNING
-                    } else {
-                        LATE_WARNING
+                    Some(delays).filter(|_| !source.follows_writer),
+                    match (source.follows_writer, source.is_own_output) {
+                        (true, _) => WRITER_WARNING,
+                        (false, true) => OWN_OUTPUT_WARNING,
+                        (false, false) => LATE_WARNING,
                     },
                 );
                 warn(

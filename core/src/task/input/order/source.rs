@@ -74,6 +74,8 @@ pub(in crate::task::input) struct Source {
     pause: Duration,
     /// Whether the topology itself writes the topic, so that no `max_delay` is long enough.
     pub(super) is_own_output: bool,
+    /// Whether the horizon is the progress of the application that writes the topic. Nothing else releases a record then.
+    pub(super) follows_writer: bool,
     /// The late records that are not in the metrics yet.
     pub(super) unreported_late_records: u64,
     /// Like `late_records`, for timestamps that are too far ahead.
@@ -141,12 +143,21 @@ impl Source {
         // A history is sorted when it is loaded.
         let is_live = topic.is_some_and(|topic| *topic.name() == input.partition.topic);
         let bound = topic.filter(|_| is_live).and_then(|topic| plan.sort_bound(topic));
-        source.sorter = Sorter::open(input, bound.map(millis), time, store);
+        source.follows_writer = plan.written_by.contains_key(&input.partition.topic);
+        let bound_ms = if source.follows_writer {
+            Some(i64::MAX)
+        } else {
+            bound.map(millis)
+        };
+        source.sorter = Sorter::open(input, bound_ms, time, store);
         source
     }
 
     /// Notes whether the partition is active. Returns whether only newer end offsets can show that it is idle.
     pub(super) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
+        if self.follows_writer {
+            return false;
+        }
         // After a restart, the partition's highest timestamp is unknown until its held records have been read again.
         if self.sorter.iter().any(|sorter| sorter.restored_position().is_some()) {
             self.activity.is_active = true;
@@ -175,7 +186,7 @@ impl Source {
         .filter(|_| is_behind);
         // The sorter may have taken records since the last check.
         let is_active = self.activity.is_active || (self.activity.has_timely_record && !is_in_seconds);
-        if is_active && !is_injected("BehindTakenForIdle") {
+        if is_active && !self.follows_writer && !is_injected("BehindTakenForIdle") {
             self.complete.forget_pending();
             time = time.min(self.watermark().saturating_sub(1));
         }

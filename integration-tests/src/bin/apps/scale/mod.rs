@@ -1,6 +1,7 @@
 //! `cargo xtask bench scale`: what `exact()` and `new()` send to the broker, and how long their output pauses.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod application;
+mod capacity;
 pub(crate) mod instance;
 
 use std::{collections::BTreeMap, thread::sleep, time::Duration};
@@ -30,6 +31,9 @@ pub(crate) struct Options {
     /// Measure the pauses while instances start, stop and die instead.
     #[arg(long, conflicts_with = "partitions")]
     pauses: bool,
+    /// Simulate up to 1,000 partitions on 100 instances instead.
+    #[arg(long, conflicts_with_all = ["partitions", "pauses"])]
+    capacity: bool,
 }
 
 struct Site {
@@ -40,6 +44,9 @@ struct Site {
 }
 
 pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
+    if options.capacity {
+        return capacity::run();
+    }
     let ports = free_ports(2)?;
     let (broker, listen) = (ports[0], ports[1]);
     let server = KafkaServer::start_with(&ServerConfig::new(1).heap_mib(1_024).second_listener(broker, listen))?;

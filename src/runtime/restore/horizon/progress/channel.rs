@@ -4,14 +4,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::report::{Report, Topics};
+use super::{
+    reader::{Reader, unless_retriable},
+    report::Report,
+};
 use crate::{
     clock::Now,
     cluster::{
-        Admin, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, Producer, ProducerConfig,
-        ProducerRecord, Result, StartOffset, Stopwatch, TopicPartition, Waker,
+        Admin, ClusterError, ErrorClass, Producer, ProducerConfig, ProducerRecord, Result, StartOffset, Stopwatch,
+        Waker,
     },
-    dsl::engine::repeats,
     runtime::{
         hash,
         shared::blueprint::Blueprint,
@@ -20,7 +22,6 @@ use crate::{
 };
 
 pub(super) const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
-const BATCH_RECORDS: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {
@@ -32,8 +33,7 @@ enum Phase {
 }
 
 pub(super) struct Channel {
-    partition: TopicPartition,
-    consumer: Box<dyn Consumer>,
+    reader: Reader,
     producer: Box<dyn Producer>,
     sender: u64,
     phase: Phase,
@@ -48,22 +48,15 @@ impl Channel {
     pub(super) fn open(
         b: &Blueprint,
         admin: &mut dyn Admin,
-        client_id: &str,
-        waker: &Arc<dyn Waker>,
+        (client_id, waker): (&str, &Arc<dyn Waker>),
         now: Now,
     ) -> Result<Self> {
-        let topic = Topic::progress(&b.config);
-        let partition = TopicPartition::new(topic.name().as_str(), 0);
+        let topic = Topic::progress(&b.config.application_id, &b.config);
+        let name = topic.name().clone();
         topics::create(admin, &[topic])?;
-        let config = ConsumerConfig::new(client_id, Isolation::ReadUncommitted);
-        let mut consumer = b
-            .cluster
-            .consumer_of(&b.config.application_id, &config, waker.clone())?;
-        consumer.assign(&partition, StartOffset::Latest)?;
         let config = ProducerConfig::new(client_id, None, b.config.transaction_timeout);
         Ok(Self {
-            partition,
-            consumer,
+            reader: Reader::open(b, (client_id, waker), &name, StartOffset::Latest)?,
             producer: b.cluster.producer(&config, waker.clone())?,
             sender: hash((b.engine.process_id(), now.wall_ms, now.elapsed)),
             phase: Phase::Seeking,
@@ -81,23 +74,10 @@ impl Channel {
     /// Returns the reports that have arrived, including the instance's own. After an error, open another channel.
     pub(super) fn receive(&mut self, now: Duration) -> Result<Vec<Report>> {
         unless_retriable(self.producer.serve())?;
-        unless_retriable(self.consumer.serve())?;
-        let mut reports = Vec::<Report>::new();
-        while let Some(fetched) = unless_retriable(self.consumer.fetch(&self.partition, BATCH_RECORDS))? {
-            // An unknown sender makes the other instances repeat their reports, which the consumer can no longer miss.
-            if self.phase == Phase::Seeking && !matches!(fetched, Fetched::Nothing) {
-                self.send(-1, Topics::new(), now)?;
-            }
-            let Fetched::Records(batch) = fetched else { break };
-            for record in (0..batch.len()).map(|n| batch.get(n)) {
-                match serde_json::from_slice(record.value.unwrap_or_default()) {
-                    Ok(report) => reports.push(report),
-                    Err(_) => repeats::warn(
-                        "another producer wrote to the progress topic; its records are ignored",
-                        format!("{}, offset {}", self.partition.topic, record.offset),
-                    ),
-                }
-            }
+        let reports = self.reader.receive::<Report>()?;
+        // An unknown sender makes the other instances repeat their reports, which the consumer can no longer miss.
+        if self.phase == Phase::Seeking && self.reader.has_position {
+            self.send(Report::EMPTY, now)?;
         }
         if reports.iter().any(|report| report.sender == self.sender) {
             self.phase = Phase::Ready;
@@ -110,28 +90,17 @@ impl Channel {
         Ok(reports)
     }
 
-    pub(super) fn send(&mut self, seen_ms: i64, topics: Topics, now: Duration) -> Result<()> {
+    pub(super) fn send(&mut self, report: Report, now: Duration) -> Result<()> {
         (self.phase, self.sent_at, self.throttled) = (Phase::Sending, now, self.delays.throttled());
         let sender = self.sender;
-        let value = serde_json::to_vec(&Report {
-            sender,
-            seen_ms,
-            topics,
-        });
+        let value = serde_json::to_vec(&Report { sender, ..report });
         let value = value.map_err(|error| ClusterError::new(ErrorClass::Fatal, 0, error.to_string()))?;
-        let topic = self.producer.topic(&self.partition.topic)?;
+        let topic = self.producer.topic(&self.reader.partition.topic)?;
         self.producer.partition_count(topic)?;
         // With a key, a topic that an administrator has made compacted works too.
         let key = sender.to_string();
         self.producer
             .send(&ProducerRecord::new(topic, 0, Some(key.as_bytes()), Some(&value)))?;
         unless_retriable(self.producer.poll_flush()).map(drop)
-    }
-}
-
-fn unless_retriable<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.class == ErrorClass::Retry && !error.is_unknown_topic() => Ok(None),
-        result => result.map(Some),
     }
 }

@@ -6,25 +6,30 @@
 //! instances need not agree on one, and a lost report only delays results.
 
 mod channel;
+mod outputs;
 mod peers;
+mod reader;
 mod report;
+mod upstream;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use channel::{Channel, RETURN_TIMEOUT};
+use outputs::Outputs;
 use peers::{HEARTBEAT_INTERVAL, Peers};
-use report::{TopicReport, Topics};
+use report::{Report, TopicReport};
+pub(super) use upstream::Upstream;
 
 use super::{
-    INTERVAL, REQUEST_TIMEOUT,
+    INTERVAL,
     layout::{Input, Layout},
     shared::{Progress, SharedHorizon},
 };
 use crate::{
     clock::Now,
-    cluster::{Admin, ClusterError, Result, TopicId, TopicPartition, Waker},
-    dsl::{engine::mutants::is_injected, fnv::hash64},
-    runtime::{io::retry::AUTHORIZATION_ERRORS, shared::blueprint::Blueprint, topics::Topic},
+    cluster::{Admin, ClusterError, Result, TopicPartition, Waker},
+    dsl::{engine::mutants::is_injected, topology::manifest::progress_topic},
+    runtime::{io::retry::AUTHORIZATION_ERRORS, shared::blueprint::Blueprint},
     task::order::{MarkerTargets, Promise, ReportedPromises},
 };
 
@@ -39,15 +44,17 @@ pub(super) struct ProgressExchange {
     client_id: String,
     waker: Arc<dyn Waker>,
     shared: Arc<SharedHorizon>,
-    /// The key of each topic in a report. It is never looked up again, so a zombie's promises do not survive a reset.
+    cluster_id: Option<String>,
+    /// The key of each input in a report. It is never looked up again, so a zombie's promises do not survive a reset.
     keys: BTreeMap<Arc<str>, u64>,
+    outputs: Outputs,
     channel: Option<Channel>,
     open_at: Duration,
     /// When the channel last worked or was first needed, and whether a failure since then has been logged.
     outage: Option<(Duration, bool)>,
     peers: Peers,
     /// The last report, unless an instance may have missed it.
-    sent: Option<Topics>,
+    sent: Option<Report>,
     unreported_since: Option<Duration>,
     /// Whether reports have arrived since the promises were last compared with those in `progress`.
     has_news: bool,
@@ -67,7 +74,9 @@ impl ProgressExchange {
             client_id: format!("{client_id}-reports"),
             waker: waker.clone(),
             shared: shared.clone(),
+            cluster_id: None,
             keys: BTreeMap::new(),
+            outputs: Outputs::new(&b.topology),
             channel: None,
             open_at: Duration::ZERO,
             outage: None,
@@ -100,6 +109,7 @@ impl ProgressExchange {
         let channel = self.channel.take().map_or_else(|| self.open(admin, layout, now), Ok);
         let exchanged = channel.and_then(|mut channel| {
             self.receive(&mut channel, now)?;
+            self.outputs.refresh(admin, &mut self.cluster_id, now.elapsed);
             self.send(&mut channel, layout, is_due, now.elapsed)?;
             Ok(channel)
         });
@@ -109,23 +119,20 @@ impl ProgressExchange {
     fn open(&mut self, admin: &mut dyn Admin, layout: &Layout, now: Now) -> Result<Channel> {
         self.outage.get_or_insert((now.elapsed, false));
         if self.keys.is_empty() {
-            let cluster = admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default();
             let names = Vec::from_iter(layout.keys().map(ToString::to_string));
-            for (name, id) in layout.keys().zip(admin.topic_ids(&names, REQUEST_TIMEOUT)?) {
-                let id = id.map_or(0, TopicId::bits);
-                self.keys
-                    .insert(name.clone(), hash64(&format!("{cluster} {name} {id}")));
-            }
+            let keys = report::keys(admin, &mut self.cluster_id, &names)?;
+            self.keys = layout.keys().cloned().zip(keys).collect();
         }
-        Channel::open(&self.b, admin, &self.client_id, &self.waker, now)
+        Channel::open(&self.b, admin, (&self.client_id, &self.waker), now)
     }
 
     fn receive(&mut self, channel: &mut Channel, now: Now) -> Result<()> {
         for mut report in channel.receive(now.elapsed)? {
             report.topics.retain(|key, _| self.keys.values().any(|own| own == key));
             if report.topics.is_empty() {
-                report.seen_ms = -1;
+                (report.seen_ms, report.unordered_ms) = (-1, -1);
             }
+            self.shared.observe_unordered_time(report.unordered_ms);
             self.shared.observe_time(report.seen_ms, now.wall_ms);
             self.has_news = true;
             if self.peers.add(report, now.elapsed) {
@@ -145,22 +152,30 @@ impl ProgressExchange {
         if !(self.shared.take_new_promises() || is_due) {
             return Ok(());
         }
-        let (topics, seen_ms) = (self.describe(layout), self.shared.max_seen_ms());
-        if self.sent.as_ref() != Some(&topics) || seen_ms > self.peers.seen_ms() || now >= sent_at + HEARTBEAT_INTERVAL
+        let report = self.describe(layout);
+        let is_known = |sent: &Report| sent.topics == report.topics && sent.outputs == report.outputs;
+        if !(self.sent.as_ref().is_some_and(is_known) && self.peers.know_times_of(&report))
+            || now >= sent_at + HEARTBEAT_INTERVAL
         {
-            channel.send(seen_ms, self.sent.insert(topics).clone(), now)?;
+            channel.send(self.sent.insert(report).clone(), now)?;
         }
         Ok(())
     }
 
-    fn describe(&self, layout: &Layout) -> Topics {
+    fn describe(&self, layout: &Layout) -> Report {
         let describe = |(name, input): (&Arc<str>, &Input)| {
-            let position = Some(self.shared.position_of(input.lane?)).filter(|_| input.writers.is_some());
+            let position = (input.lane.filter(|_| input.writers.is_some())).map(|lane| self.shared.position_of(lane));
             let reads = input.own.iter().map(|own| own.partition);
             let report = TopicReport::new(reads, position.unwrap_or_default(), &self.shared.promises_for(name));
             Some((*self.keys.get(name)?, report))
         };
-        layout.iter().filter_map(describe).collect()
+        Report {
+            seen_ms: self.shared.max_seen_ms(),
+            unordered_ms: self.shared.unordered_ms(),
+            topics: layout.iter().filter_map(describe).collect(),
+            outputs: self.outputs.describe(layout, &self.shared.completed()),
+            ..Report::EMPTY
+        }
     }
 
     fn back_off(&mut self, error: &ClusterError, now: Duration) {
@@ -173,7 +188,7 @@ impl ProgressExchange {
             && !std::mem::replace(is_logged, true)
         {
             tracing::warn!(
-                topic = Topic::progress(&self.b.config).name(),
+                topic = progress_topic(&self.b.config.application_id),
                 %error,
                 "the progress topic cannot be used; results stay the same, but ordering costs more and has no back-pressure; \
                  check that the topic exists and has a leader, and that the application has the ACLs READ and WRITE on it"
@@ -183,7 +198,7 @@ impl ProgressExchange {
 
     /// Gives up the instance's partitions at once, in case their next reader needs markers.
     pub(super) fn close(&mut self, now: Duration) {
-        if let Some(Err(error)) = (self.channel.as_mut()).map(|channel| channel.send(-1, Topics::new(), now)) {
+        if let Some(Err(error)) = (self.channel.as_mut()).map(|channel| channel.send(Report::EMPTY, now)) {
             tracing::debug!(%error, "could not send the last report");
         }
     }

@@ -8,7 +8,7 @@ use crate::{dsl::engine::Stamp, task::order::Promise};
 /// The longest time between two reports of an instance.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// After this silence, an instance's partitions may have a reader that needs markers.
-const EXPIRY: Duration = Duration::from_secs(15);
+pub(super) const EXPIRY: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -42,12 +42,10 @@ impl Peers {
         self.reports.retain(|(_, at)| now.saturating_sub(*at) < EXPIRY);
     }
 
-    pub(super) fn seen_ms(&self) -> i64 {
-        self.reports
-            .iter()
-            .map(|(report, _)| report.seen_ms)
-            .max()
-            .unwrap_or(-1)
+    /// Returns whether some report has times that are as high as those of `own`.
+    pub(super) fn know_times_of(&self, own: &Report) -> bool {
+        let any = |is_known: &dyn Fn(&Report) -> bool| self.reports.iter().any(|(report, _)| is_known(report));
+        any(&|report| report.seen_ms >= own.seen_ms) && any(&|report| report.unordered_ms >= own.unordered_ms)
     }
 
     /// Returns the position of each partition's reader, if it reports. A dead owner's report is older than its successor's.

@@ -4,24 +4,83 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{dsl::engine::Stamp, task::order::Promise};
+use super::super::REQUEST_TIMEOUT;
+use crate::{
+    cluster::{Admin, Result, TopicId},
+    dsl::{engine::Stamp, fnv::hash64},
+    task::order::Promise,
+};
 
 /// The first and the last of consecutive partitions.
 type Run = (u16, u16);
 /// The time and the tie-breaker of a stamp.
 type StampParts = (i64, u64);
 
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Report {
     /// Identifies an instance for as long as it reads the topic without interruption.
     pub(super) sender: u64,
     /// The highest event time that the instance knows of.
     pub(super) seen_ms: i64,
-    pub(super) topics: Topics,
+    /// The same for the tasks without ordering.
+    pub(super) unordered_ms: i64,
+    /// The input topics and the output topics, by their [`keys`].
+    pub(super) topics: BTreeMap<u64, TopicReport>,
+    pub(super) outputs: BTreeMap<u64, OutputReport>,
 }
 
-/// The key is a hash of the cluster ID, the topic's name and its ID, so it differs on a mirror and after a reset.
-pub(super) type Topics = BTreeMap<u64, TopicReport>;
+impl Report {
+    pub(super) const EMPTY: Self = Self {
+        sender: 0,
+        seen_ms: -1,
+        unordered_ms: -1,
+        topics: BTreeMap::new(),
+        outputs: BTreeMap::new(),
+    };
+}
+
+/// Returns a hash of the cluster ID, the name and the ID of each topic. It differs on a mirror and after a reset.
+pub(super) fn keys(admin: &mut dyn Admin, cluster_id: &mut Option<String>, topics: &[String]) -> Result<Vec<u64>> {
+    let cluster = match cluster_id {
+        Some(known) => known,
+        None => cluster_id.insert(admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default()),
+    };
+    let ids = admin.topic_ids(topics, REQUEST_TIMEOUT)?.into_iter();
+    let key =
+        |(name, id): (&String, Option<TopicId>)| hash64(&format!("{cluster} {name} {}", id.map_or(0, TopicId::bits)));
+    Ok(topics.iter().zip(ids).map(key).collect())
+}
+
+/// Returns the key of the output topics that are chosen per record, once [`keys`] has found the cluster ID.
+pub(super) fn dynamic_key(cluster_id: Option<&str>) -> u64 {
+    hash64(cluster_id.unwrap_or_default())
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct OutputReport {
+    /// How many tasks write the topic. They are numbered by sub-topology and partition.
+    pub(super) tasks: u16,
+    own: Vec<Run>,
+    /// The instance's own tasks have committed all results up to this timestamp.
+    pub(super) time_ms: i64,
+}
+
+impl OutputReport {
+    /// `times` has an entry for each task, which is `None` if another instance runs it. Returns `None` if all are.
+    pub(super) fn new(times: &[Option<i64>]) -> Option<Self> {
+        let own = (0..=u16::MAX).zip(times).filter_map(|(n, time)| time.map(|_| (n, ())));
+        Some(Self {
+            tasks: times.len().try_into().ok()?,
+            time_ms: *times.iter().flatten().min()?,
+            own: runs(own).into_iter().map(|(run, ())| run).collect(),
+        })
+    }
+
+    pub(super) fn own(&self) -> impl Iterator<Item = u16> {
+        let own = self.own.iter().flat_map(|&(first, last)| first..=last);
+        own.filter(|task| *task < self.tasks)
+    }
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct TopicReport {
@@ -93,11 +152,14 @@ mod tests {
         let report = Report {
             sender: 8,
             seen_ms: 9,
+            unordered_ms: -1,
             topics: [(3, topic)].into(),
+            outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)]).unwrap())].into(),
         };
         let text = concat!(
-            r#"{"sender":8,"seen_ms":9,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,
-            r#""promises":[[[0,1],[0,[5,1],-1]],[[2,2],[0,[6,1],-1]],[[3,3],[1,[6,1],-1]]]}}}"#
+            r#"{"sender":8,"seen_ms":9,"unordered_ms":-1,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,
+            r#""promises":[[[0,1],[0,[5,1],-1]],[[2,2],[0,[6,1],-1]],[[3,3],[1,[6,1],-1]]]}},"#,
+            r#""outputs":{"4":{"tasks":3,"own":[[1,2]],"time_ms":6}}}"#
         );
         assert_eq!(serde_json::to_string(&report).unwrap(), text);
         assert_eq!(serde_json::from_str::<Report>(text).unwrap(), report);

@@ -119,6 +119,10 @@ impl TaskOrder {
         true
     }
 
+    pub(super) fn is_follower(&self) -> bool {
+        (self.version.as_ref()).is_some_and(|version| version.instruction.follows.is_some())
+    }
+
     /// Whether the task has drained, and must do nothing until it knows its next role.
     pub(crate) fn is_frozen(&self) -> bool {
         let Some(version) = &self.version else { return false };

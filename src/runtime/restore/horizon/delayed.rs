@@ -1,25 +1,21 @@
-//! Delays the horizon of the topics with `Consumed::sort_within`, whose records may be later than `max_delay`.
+//! Delays the horizon of some topics, such as those with `Consumed::sort_within`, whose records may be later than `max_delay`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use crate::dsl::engine::Topology;
-
-#[derive(Default)]
-pub(super) struct SortedTopics {
+pub(super) struct DelayedTopics {
     /// The bound and the horizon time of each topic.
     topics: BTreeMap<String, (Duration, i64)>,
     /// The common horizon times that some topic has not reached, and when each took effect.
     times: VecDeque<(i64, Duration)>,
 }
 
-impl SortedTopics {
-    pub(super) fn new(topology: &Topology) -> Self {
-        let bounds = topology.order_plan().sort_bounds.iter();
+impl DelayedTopics {
+    pub(super) fn new(bounds: impl Iterator<Item = (String, Duration)>) -> Self {
         Self {
-            topics: bounds.map(|(topic, bound)| (topic.to_string(), (*bound, -1))).collect(),
+            topics: bounds.map(|(topic, bound)| (topic, (bound, -1))).collect(),
             times: VecDeque::new(),
         }
     }

@@ -1,0 +1,106 @@
+//! Runs up to 1,000 partitions on 100 instances in the simulator, checks the results, and counts the traffic of an instance.
+use millstream::{
+    cluster::memory::RequestKind,
+    prelude::*,
+    testing::{Faults, Simulator, Stage},
+};
+
+const SIZES: [(i32, usize); 4] = [(30, 3), (120, 12), (300, 30), (1_000, 100)];
+const RATE: u64 = 10;
+/// The simulated seconds before the input begins, before the count begins, and of the count.
+const START_S: u64 = 60;
+const WARM_UP_S: u64 = 5;
+const PERIOD_S: u64 = 10;
+const RECORDS: i64 = (RATE * (WARM_UP_S + PERIOD_S)).cast_signed();
+const KEYS: i64 = 7;
+const REQUESTS: [RequestKind; 9] = [
+    RequestKind::Admin,
+    RequestKind::Fetch,
+    RequestKind::Produce,
+    RequestKind::AddPartition,
+    RequestKind::AddOffsets,
+    RequestKind::EndTransaction,
+    RequestKind::Heartbeat,
+    RequestKind::CommitOffsets,
+    RequestKind::FetchOffsets,
+];
+
+pub(super) fn run() -> Result<(), BoxError> {
+    println!("| Partitions | Instances | Requests | Reports read | kB of reports read |\n|---|---|---|---|---|");
+    for (partitions, instances) in SIZES {
+        let builder = StreamsBuilder::exact();
+        let groups = builder.stream::<i64, i64>("in").group_by(|_, n| n % KEYS);
+        let digests = groups.aggregate_with(
+            || 0,
+            |_, n, digest| fold(digest, *n),
+            Materialized::new().caching(false),
+        );
+        digests.to_stream().to("out");
+        let mut simulator = Simulator::new(StreamsConfig::new("app"), builder.build()?)
+            .instances(instances)
+            .faults(Faults::none())
+            .topic("in", partitions)
+            .topic("out", 1);
+        for n in 0..RECORDS {
+            let written = seconds(START_S) + millis(1_000 * n.unsigned_abs() / RATE);
+            simulator = simulator
+                .timed_records("in", I64Serde, I64Serde, [(n, n, 1_000 + n)])
+                .written_at(written);
+        }
+        let script = |stage: &mut Stage<'_>| measure(stage, (partitions, instances)).map_err(|error| error.to_string());
+        simulator.script(0, false, script)?;
+    }
+    Ok(())
+}
+
+/// The result depends on the order of the values.
+fn fold(digest: i64, value: i64) -> i64 {
+    (digest * 31 + value) % 1_000_003
+}
+
+fn measure(stage: &mut Stage<'_>, (partitions, instances): (i32, usize)) -> Result<(), BoxError> {
+    advance(stage, START_S + WARM_UP_S)?;
+    let before = totals(stage.cluster())?;
+    advance(stage, PERIOD_S)?;
+    let rates = before.into_iter().zip(totals(stage.cluster())?);
+    let rates = Vec::from_iter(rates.map(|(before, after)| (after - before) as f64 / PERIOD_S as f64));
+    let mut digests = [0; KEYS as usize];
+    let mut expected = Vec::from_iter((0..RECORDS).map(|n| {
+        let digest = &mut digests[(n % KEYS) as usize];
+        *digest = fold(*digest, n);
+        (n % KEYS, *digest)
+    }));
+    let mut found = Vec::<(i64, i64)>::new();
+    for _ in 0..START_S {
+        found = stage.cluster().read("out", I64Serde, I64Serde)?;
+        if found.len() >= expected.len() {
+            break;
+        }
+        advance(stage, 1)?;
+    }
+    for results in [&mut found, &mut expected] {
+        results.sort_by_key(|(key, _)| *key);
+    }
+    if found != expected {
+        return Err(format!("the {} results differ from the {RECORDS} of the model", found.len()).into());
+    }
+    let (requests, reports, kilobytes) = (rates[0] / instances as f64, rates[1], rates[2] / 1_000.0);
+    println!("| {partitions} | {instances} | {requests:.0} | {reports:.0} | {kilobytes:.0} |");
+    Ok(())
+}
+
+fn advance(stage: &mut Stage<'_>, simulated_s: u64) -> Result<(), BoxError> {
+    let errors = stage.advance(seconds(simulated_s))?;
+    errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error.into()))
+}
+
+/// Returns the requests of all instances, and the number and the bytes of the reports, each of which every instance reads.
+fn totals(cluster: &MemoryCluster) -> Result<[u64; 3], BoxError> {
+    let requests = REQUESTS.into_iter().map(|kind| cluster.requests(kind)).sum();
+    let reports = cluster.read::<String, String>("app-millstream-progress", StringSerde, StringSerde)?;
+    let bytes = reports
+        .iter()
+        .map(|(key, value)| key.len() + value.len())
+        .sum::<usize>();
+    Ok([requests, reports.len() as u64, bytes as u64])
+}

@@ -1,0 +1,62 @@
+//! Describes how far the output topics are complete, for the applications that read them with `Consumed::written_by`.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{
+    super::{REFRESH_INTERVAL, layout::Layout},
+    report::{self, OutputReport},
+};
+use crate::{
+    cluster::{Admin, TaskId},
+    dsl::{engine::Topology, topology::OutputPlan},
+};
+
+pub(super) struct Outputs {
+    plans: BTreeMap<Option<Arc<str>>, OutputPlan>,
+    /// The key of each plan in a report. Empty until all are known.
+    keys: Vec<u64>,
+    look_up_at: Duration,
+}
+
+impl Outputs {
+    pub(super) fn new(topology: &Topology) -> Self {
+        Self {
+            plans: topology.output_plans(),
+            keys: Vec::new(),
+            look_up_at: Duration::ZERO,
+        }
+    }
+
+    /// Looks up the keys from time to time, because an output topic can be recreated while the application runs.
+    pub(super) fn refresh(&mut self, admin: &mut dyn Admin, cluster_id: &mut Option<String>, now: Duration) {
+        if now < self.look_up_at {
+            return;
+        }
+        self.look_up_at = now + REFRESH_INTERVAL;
+        let names = Vec::from_iter(self.plans.keys().flatten().map(ToString::to_string));
+        let keys = match names.is_empty() {
+            true => Ok(Vec::new()),
+            false => report::keys(admin, cluster_id, &names),
+        };
+        let dynamic = (self.plans.contains_key(&None)).then(|| report::dynamic_key(cluster_id.as_deref()));
+        match keys {
+            Ok(keys) => self.keys = dynamic.into_iter().chain(keys).collect(),
+            Err(error) => tracing::debug!(%error, "could not look up the output topics"),
+        }
+    }
+
+    /// `completed` has the time up to which each task of the instance has committed all its work.
+    pub(super) fn describe(&self, layout: &Layout, completed: &BTreeMap<TaskId, i64>) -> BTreeMap<u64, OutputReport> {
+        let describe = |(key, plan): (&u64, &OutputPlan)| {
+            let mut times = Vec::new();
+            for subtopology in &plan.subtopologies {
+                let inputs = layout.values().filter(|input| input.subtopology == *subtopology);
+                let tasks = 0..inputs.map(|input| input.partitions).max()?;
+                let own = tasks.map(|partition| completed.get(&TaskId::new(*subtopology, partition)));
+                times.extend(own.map(|time| time.map(|time| time.saturating_sub(plan.hold_ms).max(-1))));
+            }
+            Some((*key, OutputReport::new(&times)?))
+        };
+        self.keys.iter().zip(self.plans.values()).filter_map(describe).collect()
+    }
+}

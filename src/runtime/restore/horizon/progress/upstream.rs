@@ -1,0 +1,225 @@
+//! Follows the reports of an application that `Consumed::written_by` names, to learn up to which time its output is complete.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use serde::Deserialize;
+
+use super::{
+    super::{REFRESH_INTERVAL, REQUEST_TIMEOUT},
+    peers::EXPIRY,
+    reader::Reader,
+    report::{self, OutputReport, Report},
+};
+use crate::{
+    cluster::{Admin, Isolation, Result, StartOffset, TopicPartition, Waker},
+    dsl::topology::manifest,
+    error::{self, Error, ErrorKind},
+    log_throttle,
+    runtime::{
+        shared::blueprint::Blueprint,
+        topics::{self, Topic},
+    },
+    task::order::version::versions_topic,
+};
+
+/// How many earlier reports are read. They tell how far an application was that is idle or has stopped.
+const EARLIER_REPORTS: i64 = 1_000;
+const BACKOFF: Duration = Duration::from_secs(1);
+
+/// The part of a record of the versions topic that says which version of a service is live.
+#[derive(Deserialize)]
+struct Roles {
+    generation: i64,
+    name: String,
+    live: String,
+}
+
+/// What the reports say about one topic.
+#[derive(Default)]
+struct Output {
+    key: u64,
+    /// The last time of each task that writes it.
+    tasks: Vec<Option<i64>>,
+    /// The highest time that all tasks have reached.
+    time_ms: Option<i64>,
+}
+
+impl Output {
+    fn add(&mut self, report: &OutputReport) {
+        if self.tasks.len() != usize::from(report.tasks) {
+            self.tasks = vec![None; report.tasks.into()];
+        }
+        for task in report.own() {
+            self.tasks[usize::from(task)] = Some(report.time_ms);
+        }
+        self.time_ms = self.time_ms.max(self.tasks.iter().copied().min().flatten());
+    }
+}
+
+pub(in crate::runtime::restore::horizon) struct Upstream {
+    b: Arc<Blueprint>,
+    client_id: String,
+    waker: Arc<dyn Waker>,
+    cluster_id: Option<String>,
+    outputs: BTreeMap<String, Output>,
+    /// The application whose versions topic is read, and its last record. Without versions, it is also the live one.
+    roles: Roles,
+    roles_reader: Option<Reader>,
+    reports: Option<Reader>,
+    look_up_at: Duration,
+    /// When a report last arrived or the reader was opened, and when a report last had all outputs.
+    heard_at: Duration,
+    served_at: Option<Duration>,
+    /// Why no report has them.
+    cause: String,
+}
+
+impl Upstream {
+    /// Returns one for each application that the topology names.
+    pub(in crate::runtime::restore::horizon) fn all(
+        b: &Arc<Blueprint>,
+        client_id: &str,
+        waker: &Arc<dyn Waker>,
+    ) -> error::Result<Vec<Self>> {
+        let mut outputs = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (topic, application) in &b.topology.order_plan().written_by {
+            if **application == b.config.application_id {
+                let message = format!("{topic}: written_by names this application, which would wait for itself");
+                return Err(
+                    Error::new(ErrorKind::Configuration, message).advised("use repartition() instead of the topic")
+                );
+            }
+            (outputs.entry(application).or_default()).insert(topic.to_string(), Output::default());
+        }
+        let follow = |(application, outputs): (&Arc<str>, _)| Self {
+            b: b.clone(),
+            client_id: format!("{client_id}-upstream"),
+            waker: waker.clone(),
+            cluster_id: None,
+            outputs,
+            roles: Roles {
+                generation: 0,
+                name: application.to_string(),
+                live: application.to_string(),
+            },
+            roles_reader: None,
+            reports: None,
+            look_up_at: Duration::ZERO,
+            heard_at: Duration::ZERO,
+            served_at: None,
+            cause: String::new(),
+        };
+        Ok(outputs.into_iter().map(follow).collect())
+    }
+
+    /// Returns each topic with the timestamp up to which all its records are committed.
+    pub(in crate::runtime::restore::horizon) fn times(&self) -> impl Iterator<Item = (&String, i64)> {
+        (self.outputs.iter()).map(|(topic, output)| (topic, output.time_ms.unwrap_or(-1)))
+    }
+
+    pub(in crate::runtime::restore::horizon) fn step(&mut self, admin: &mut dyn Admin, now: Duration) {
+        if let Err(error) = self.follow(admin, now) {
+            (self.roles_reader, self.reports, self.look_up_at) = (None, None, now + BACKOFF);
+            self.cause = format!("its progress topic cannot be read or created: {error}");
+        }
+        if now > *self.served_at.get_or_insert(now) + EXPIRY
+            && let Some(left_out) = log_throttle::left_out(&format!("written_by {}", self.roles.live))
+        {
+            tracing::warn!(
+                application = self.roles.live,
+                topics = ?self.outputs.keys(),
+                left_out,
+                "results wait for the application that written_by names, because {}",
+                self.cause
+            );
+        }
+    }
+
+    fn follow(&mut self, admin: &mut dyn Admin, now: Duration) -> Result<()> {
+        self.follow_roles(now)?;
+        if now >= self.look_up_at {
+            self.look_up(admin, now)?;
+        }
+        let reports = self.reports.as_mut().map(Reader::receive::<Report>).transpose()?;
+        let (reports, dynamic) = (
+            reports.unwrap_or_default(),
+            report::dynamic_key(self.cluster_id.as_deref()),
+        );
+        for report in &reports {
+            for output in self.outputs.values_mut() {
+                if let Some(known) = report.outputs.get(&output.key).or(report.outputs.get(&dynamic)) {
+                    output.add(known);
+                }
+            }
+        }
+        if !reports.is_empty() {
+            self.heard_at = now;
+            match self
+                .outputs
+                .values()
+                .all(|output| output.tasks.iter().min() > Some(&None))
+            {
+                true => self.served_at = Some(now),
+                false => self.cause = "it does not write the topics, or some of its tasks are not running".to_owned(),
+            }
+        }
+        Ok(())
+    }
+
+    fn follow_roles(&mut self, now: Duration) -> Result<()> {
+        let records = self.roles_reader.as_mut().map(Reader::receive::<Roles>).transpose()?;
+        for mut roles in records.into_iter().flatten() {
+            // The topic of a later version only names the first, whose topic has the roles.
+            if roles.name != self.roles.name {
+                (roles.generation, roles.live) = (0, self.roles.live.clone());
+                (self.roles, self.roles_reader, self.look_up_at) = (roles, None, now);
+                break;
+            }
+            if roles.generation > self.roles.generation {
+                if roles.live != self.roles.live {
+                    (self.reports, self.look_up_at) = (None, now);
+                    self.outputs.values_mut().for_each(|output| output.tasks.clear());
+                }
+                self.roles = roles;
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the readers whose topics exist.
+    fn look_up(&mut self, admin: &mut dyn Admin, now: Duration) -> Result<()> {
+        let names = Vec::from_iter(self.outputs.keys().cloned());
+        for (output, key) in (self.outputs.values_mut()).zip(report::keys(admin, &mut self.cluster_id, &names)?) {
+            if output.key != key {
+                (output.key, output.tasks, output.time_ms, self.reports) = (key, Vec::new(), None, None);
+            }
+        }
+        let (client, live) = ((&*self.client_id, &self.waker), &self.roles.live);
+        let (versions, progress) = (versions_topic(&self.roles.name), manifest::progress_topic(live));
+        let present = admin.partition_counts(&[versions.clone(), progress.clone()], REQUEST_TIMEOUT)?;
+        let exists = |topic: &String| present.iter().any(|(name, _)| name == topic);
+        if self.roles_reader.is_none() && exists(&versions) {
+            self.roles_reader = Some(Reader::open(&self.b, client, &versions, StartOffset::Earliest)?);
+        }
+        self.look_up_at = now + if exists(&progress) { REFRESH_INTERVAL } else { BACKOFF };
+        if !exists(&progress) {
+            self.reports = None;
+            self.cause = "its live version is not running".to_owned();
+            // An application without lanes reports only once the topic exists. A version has lanes.
+            if !exists(&versions) {
+                topics::create(admin, &[Topic::progress(live, &self.b.config)])?;
+            }
+        } else if self.reports.is_none() || now > self.heard_at + EXPIRY {
+            let partition = [TopicPartition::new(progress.as_str(), 0)];
+            let bounds = admin.offsets(&partition, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
+            let (first, end) = bounds.first().copied().unwrap_or_default();
+            // A silent topic may have been recreated. What it had before must not pass for a sign of life.
+            let earlier = if self.reports.is_none() { EARLIER_REPORTS } else { 0 };
+            let start = StartOffset::At(first.max(end - earlier));
+            self.reports = Some(Reader::open(&self.b, client, &progress, start)?);
+            self.heard_at = now;
+            self.cause = "it is not running, its ID is misspelt, or its topology is not exact".to_owned();
+        }
+        Ok(())
+    }
+}
