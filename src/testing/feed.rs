@@ -19,8 +19,9 @@ pub(super) struct Feed {
     aborting: Box<dyn Producer>,
     /// The pending records with their send times, in reverse order.
     pending: Vec<(u64, Input)>,
-    /// A delay that is added to all send times.
+    /// A delay that is added to all send times, except to the initial rows of `global_topics`.
     pub(super) delay_us: u64,
+    global_topics: Vec<Arc<str>>,
     aborts_per_mille: u32,
     /// The external systems that receive the input instead of the topics, if the simulation uses adapters.
     pub(super) external: Option<External>,
@@ -52,11 +53,13 @@ impl Feed {
         let mut pending: Vec<_> = times.into_iter().zip(input).map(scheduled).collect();
         pending.sort_by_key(|(time, _)| *time);
         pending.reverse();
+        let globals = plan.topology.global_stores().iter();
         Ok(Self {
             plain: cluster.producer(&config(None), Arc::new(NoopWaker))?,
             aborting,
             pending,
             delay_us: 0,
+            global_topics: globals.filter_map(|store| store.source_changelog.clone()).collect(),
             aborts_per_mille,
             external: None,
         })
@@ -72,9 +75,11 @@ impl Feed {
     }
 
     pub(super) fn next_us(&self) -> u64 {
-        self.pending
-            .last()
-            .map_or(u64::MAX, |(at, _)| at.saturating_add(self.delay_us))
+        match self.pending.last() {
+            Some((0, input)) if self.global_topics.contains(&input.topic) => 0,
+            Some((at, _)) => at.saturating_add(self.delay_us),
+            None => u64::MAX,
+        }
     }
 
     /// Writes the records that are due. Returns them, and the number of additional aborted records.

@@ -202,6 +202,10 @@ impl Times<'_> {
                 flow.lag_ms = flow.lag_ms.saturating_add(span_ms);
                 flow.direct_lag_ms = flow.lag_ms;
                 flow.delaying_nodes.insert(index);
+                // A final result is within the hold, whatever the timestamps of the updates before it were.
+                if !matches!(timing.span, Span::Fixed(_)) {
+                    flow.backdated_ms = 0;
+                }
             } else if self.is_exact {
                 flow.backdated_ms = flow.backdated_ms.saturating_add(timing.backdates_ms);
             }

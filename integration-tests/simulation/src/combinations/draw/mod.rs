@@ -19,7 +19,7 @@ use super::super::scenarios::{SeedRng, pick};
 use super::build;
 use super::exact::{Exact, producers};
 use super::model::{self, Results};
-use super::plan::{Contract, Node, Op, OutputShape, Plan, Rekeying};
+use super::plan::{Contract, Identity, Node, Op, OutputShape, Plan, Rekeying};
 
 /// Returns a plan whose results are defined and not empty, and those results.
 pub(super) fn plan(draw: &mut SeedRng, contract: Contract) -> (Plan, Results) {
@@ -102,7 +102,10 @@ pub(super) fn has_known_limitation(plan: &Plan) -> bool {
         return false;
     }
     let text = build::topology(plan, 0).map_or_else(|error| error, |topology| topology.warnings().concat());
-    LIMITATION_MESSAGES.iter().any(|exception| text.contains(exception))
+    // A `deduplicate_per_key` has a name of its own, so its warning lacks the generated one.
+    let is_per_key = |node: &Node| matches!(node.op, Op::Deduplicate { id, .. } if id == Identity::PerKey);
+    let is_scattered = plan.nodes.iter().any(is_per_key) && text.contains("-store after an operator that may change");
+    is_scattered || LIMITATION_MESSAGES.iter().any(|exception| text.contains(exception))
 }
 
 /// Returns the model's results, or `None` if the plan's settings do not guarantee them.

@@ -53,7 +53,7 @@ fn of_input(plan: &Plan, n: usize) -> Defined {
     let best = if has_race { Defined::Records } else { Defined::Sequence };
     let ties = plan.exempts_ties().then(|| ties::limit(plan, n));
     // If one record updates both tables of a join, its responses are a tie that several tasks write.
-    let has_tied_responses = || plan.partitions > 1 && ties::shares_source(plan, n);
+    let has_tied_responses = || (plan.partitions > 1 || plan.exempts_ties()) && ties::shares_source(plan, n);
     let skips_updates = matches!(node.op, Op::ForeignKey { .. })
         && (plan.accepts(Risk::IntermediateResults) || !is_observed(plan, n) || has_tied_responses());
     let inputs = node.inputs.iter().map(|n| plan.nodes[*n].defined);

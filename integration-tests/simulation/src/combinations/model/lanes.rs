@@ -16,7 +16,7 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
     let (mut origins, mut topics) = (Vec::<BTreeSet<usize>>::new(), Vec::new());
     for (n, node) in plan.nodes.iter().enumerate() {
         let upstream = BTreeSet::from_iter(node.inputs.iter().flat_map(|input| &origins[*input]).copied());
-        if node.op.repartitions() || upstream.is_empty() {
+        if node.op.repartitions() || makes_round_trip(plan, n) || upstream.is_empty() {
             topics.extend(upstream.into_iter().map(|writer| (writer, n)));
             origins.push([n].into());
         } else {
@@ -41,6 +41,12 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
         .iter()
         .map(|inputs| inputs.first().map_or(0, |n| lanes[*n]))
         .collect()
+}
+
+/// Returns whether the records of node `n` return to their task through a topic, which is then an input of its own.
+pub(super) fn makes_round_trip(plan: &Plan, n: usize) -> bool {
+    let is_by_id = matches!(plan.nodes[n].op, Op::Deduplicate { id, .. } if id != Identity::PerKey);
+    is_by_id && plan.is_only_exact()
 }
 
 /// Returns the position of the repartition topic through which each node would write the shared topic. Sinks share

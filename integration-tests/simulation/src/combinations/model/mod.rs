@@ -302,6 +302,7 @@ impl Model<'_> {
                 emit: Emit::Updates,
                 ..
             }) => gap + self.backdating(*input),
+            Op::Window(window) if window.emit != Emit::Updates => 0,
             _ => self.backdating(*input),
         };
         let inputs = node.inputs.iter().take(if node.op.only_reads_table() { 1 } else { 2 });
