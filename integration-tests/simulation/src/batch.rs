@@ -87,6 +87,9 @@ impl Totals {
             &lifecycle::REQUIRED_EVENTS
         } else if self.is_operators() {
             &operators::REQUIRED_EVENTS
+        } else if self.scenarios.contains_key(Mode::Partitions.name()) {
+            // This mode has no faults.
+            &[]
         } else if self.is_combinations() {
             &combinations::REQUIRED_EVENTS
         } else {

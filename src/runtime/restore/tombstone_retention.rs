@@ -67,6 +67,9 @@ impl UpdaterParts {
                 && changelog.may_have_gaps(stored)
                 && is_too_old(age_ms, retention.get(topic, admin))
             {
+                // This may be the only whole copy.
+                let retained = changelog.bounds.first..changelog.bounds.end;
+                (self.completeness).check_read(admin, (&changelog.partition, &retained), 0, &[])?;
                 repeats::warn(
                     "the local state is so old that tombstones may have been compacted out of its changelog; it is \
                      restored from the beginning",

@@ -100,10 +100,9 @@ impl Completeness {
 
     /// Whether [`check_read`](Self::check_read) can depend on the committed offsets.
     pub(in crate::runtime) fn needs_offsets(&self) -> bool {
-        self.topics
-            .values()
-            .filter(|topic| topic.has_windows())
-            .any(|topic| self.witnesses(topic.name()).is_some() || !self.find(topic, Danger::Deletion).is_empty())
+        self.topics.values().filter(|topic| topic.has_windows()).any(|topic| {
+            self.witnesses(topic.name()).is_some() || !self.find_behind(topic, Danger::Deletion, i64::MAX).is_empty()
+        })
     }
 
     /// Checks a read that needs all records from the offset `from` on, in a partition that has the offsets `retained`.
@@ -129,7 +128,8 @@ impl Completeness {
             let loss = format!("the records before offset {} are gone", retained.start);
             self.refuse(topic, partition, &loss, cause)?;
         }
-        if from < retained.end && topic.needs_timestamps() {
+        // A later start may have only a transaction marker after it. Its records are checked when they are fetched.
+        if from <= retained.start && !retained.is_empty() && topic.needs_timestamps() {
             let cause = self.find(topic, Danger::Timestamps).first().map(effect);
             self.refuse(topic, partition, "the records have the brokers' timestamps", cause)?;
         }
@@ -155,7 +155,10 @@ impl Completeness {
         };
         // A changelog keeps such records after their loss has been accepted. Start-up has judged the older ones, if it could.
         let is_judged = !topic.is_purged() && last.timestamp < self.began_ms;
-        if is_judged && self.settings(admin, topic, i64::MAX)?.is_some() {
+        if is_judged
+            && self.settings(admin, topic, i64::MAX)?.is_some()
+            && self.find(topic, Danger::Timestamps).is_empty()
+        {
             return Ok(());
         }
         let loss = format!("records up to offset {} have the brokers' timestamps", last.offset);
@@ -176,6 +179,24 @@ impl Completeness {
         {
             let loss = format!("unprocessed records before offset {first} are gone");
             return self.refuse(topic, partition, &loss, Some(effect(exposure)));
+        }
+        Ok(())
+    }
+
+    /// Checks the offset that a task has committed, when it is opened. Only the records before it are ever purged.
+    pub(in crate::runtime) fn check_committed(
+        &self,
+        (partition, offset): (&TopicPartition, i64),
+        first: impl FnOnce() -> Result<i64>,
+    ) -> Result<()> {
+        let topic = (self.topics.get(&*partition.topic)).filter(|topic| topic.kind == Kind::Repartition);
+        if let Some(topic) = topic
+            && let Some(first) = Some(first()?).filter(|first| offset < *first)
+        {
+            let cause = self.find(topic, Danger::Deletion).first().map(effect);
+            let cause = cause.unwrap_or_else(|| "it needs retention.ms=-1 and retention.bytes=-1".to_owned());
+            let loss = format!("the unprocessed offsets {offset} to {} are gone", first - 1);
+            return self.refuse(topic, partition, &loss, Some(cause));
         }
         Ok(())
     }
@@ -206,7 +227,7 @@ impl Completeness {
             self.settings(admin, topic, MAX_AGE_MS)?;
         }
         let mut cause = self.find(topic, Danger::Compaction).first().map(effect);
-        if cause.is_none() && offset >= 0 && topic.is_purged() {
+        if cause.is_none() && offset >= 0 && topic.is_never_compacted() {
             // In Apache Kafka, nothing else leaves a gap. Other brokers may omit transaction markers.
             let settings = self.settings(admin, topic, i64::MAX).unwrap_or(None);
             let is_proof = settings.is_none_or(|settings| settings.are_of_apache_kafka());
@@ -226,14 +247,16 @@ impl Completeness {
         committed: &[CommittedMetadata],
     ) -> Result<Option<String>> {
         let (current, now_ms) = (self.settings(admin, topic, MAX_AGE_MS)?, (self.wall_ms)());
-        for exposure in self.find(topic, Danger::Deletion) {
+        let clock = committed.iter().map(|metadata| metadata.partition_time).max();
+        let clock = clock.filter(|time| *time >= 0).unwrap_or(now_ms).min(now_ms);
+        for exposure in self.find_behind(topic, Danger::Deletion, now_ms - clock) {
             if let (RETENTION_BYTES, Ok(limit)) = (&*exposure.setting, exposure.value.parse::<i64>()) {
                 // A size limit leaves at least that many bytes, unless `retention.ms` has deleted more since.
                 let record_bytes = current.clone().unwrap_or_default().record_bytes();
-                let clock = committed.iter().map(|metadata| metadata.partition_time).max();
-                let clock = clock.filter(|time| *time >= 0).unwrap_or(now_ms).min(now_ms);
+                // The first record may have been late, so that a deleted one was newer by the store's retention.
+                let age_ms = (topic.needed_ms(Danger::Deletion).saturating_mul(2)).max(topic.undeleted_ms());
                 if (retained.end - retained.start).saturating_mul(record_bytes) < limit
-                    || has_older_record(admin, partition, clock.saturating_sub(topic.undeleted_ms()))?
+                    || has_older_record(admin, partition, clock.saturating_sub(age_ms))?
                 {
                     continue;
                 }
@@ -304,7 +327,12 @@ impl Completeness {
     }
 
     fn find(&self, topic: &Topic, danger: Danger) -> Vec<Exposure> {
-        let is_harmful = |found: &&Exposure| found.danger == danger && topic.is_harmed_by(found, (self.wall_ms)());
+        self.find_behind(topic, danger, 0)
+    }
+
+    fn find_behind(&self, topic: &Topic, danger: Danger, behind_ms: i64) -> Vec<Exposure> {
+        let is_harmful =
+            |found: &&Exposure| found.danger == danger && topic.is_harmed_by(found, (self.wall_ms)(), behind_ms);
         self.known().exposures.iter().filter(is_harmful).cloned().collect()
     }
 

@@ -249,18 +249,23 @@ impl Topic {
         matches!(self.kind, Kind::Repartition | Kind::History)
     }
 
+    /// Whether only a harmful setting can leave a gap between its offsets.
+    pub(super) fn is_never_compacted(&self) -> bool {
+        self.is_purged() || (self.kind == Kind::Journal && !self.has_policy("compact"))
+    }
+
+    pub(in crate::runtime) fn is_compacted_changelog(&self) -> bool {
+        self.kind == Kind::Changelog && !self.has_policy("delete")
+    }
+
     /// Whether it is a changelog whose old records retention deletes.
     pub(super) fn has_windows(&self) -> bool {
         self.store_ms.is_some() && self.has_policy("delete")
     }
 
-    /// Whether results depend on the timestamps of its records. Those of a versioned store decide which row a join finds.
+    /// Whether results depend on the timestamps of its records. An update of a table has at least that of its row.
     pub(super) fn needs_timestamps(&self) -> bool {
-        let is_needed = match self.is_purged() {
-            true => self.has_clocks,
-            false => self.is_exact || self.uncompacted_ms() > 0,
-        };
-        is_needed && self.has_event_time()
+        self.has_clocks && self.has_event_time()
     }
 
     /// Whether state is rebuilt from all that it retains. The reader of any other topic knows its offset.
@@ -339,9 +344,13 @@ impl Topic {
             .filter(|_| [RETENTION, LAG].contains(&&*exposure.setting))
     }
 
-    /// Whether a setting that has been found can have removed records that a reader needs at `now_ms`.
-    pub(in crate::runtime) fn is_harmed_by(&self, exposure: &Exposure, now_ms: i64) -> bool {
-        let (needed_ms, until_ms) = (self.needed_ms(exposure.danger), exposure.ended_ms.unwrap_or(now_ms));
+    /// Whether a setting that has been found can have removed records that a reader needs at `now_ms`. Retention follows
+    /// the wall clock, so a reader whose event time is `behind_ms` behind that needs a window for as much longer.
+    pub(in crate::runtime) fn is_harmed_by(&self, exposure: &Exposure, now_ms: i64, behind_ms: i64) -> bool {
+        let (mut needed_ms, until_ms) = (self.needed_ms(exposure.danger), exposure.ended_ms.unwrap_or(now_ms));
+        if exposure.danger == Danger::Deletion && self.has_windows() {
+            needed_ms = needed_ms.saturating_add(behind_ms).min(self.undeleted_ms());
+        }
         let has_begun = exposure.begins_ms.is_none_or(|begins_ms| begins_ms <= until_ms);
         let is_recent = exposure.ended_ms.is_none() || now_ms - until_ms < needed_ms;
         // The records of a backlog can have any age.

@@ -11,7 +11,7 @@ use crate::{
     cluster::{Admin, ClusterError, ErrorClass, Result, codes::INVALID_CONFIG},
     dsl::{
         engine::repeats,
-        topology::manifest::{Danger, Exposure},
+        topology::manifest::{Danger, Exposure, progress_topic},
     },
     runtime::{REQUEST_TIMEOUT, is_transient},
 };
@@ -40,10 +40,17 @@ pub(in crate::runtime) type SettingsByTopic = BTreeMap<String, Option<Settings>>
 
 /// Fails only if it should be retried, because an application needs neither the ACL nor the request.
 pub(in crate::runtime) fn read(admin: &mut dyn Admin, topics: &[String]) -> Result<SettingsByTopic> {
-    let mut existing = topics.to_vec();
+    // Any settings suit the progress topic, and the principal may have no ACL on it, which would fail the whole request.
+    let (progress, topics): (Vec<_>, Vec<_>) =
+        (topics.iter().cloned()).partition(|name| name.ends_with(&progress_topic("")));
+    let progress = match progress.is_empty() {
+        true => Vec::new(),
+        false => admin.partition_counts(&progress, REQUEST_TIMEOUT).unwrap_or_default(),
+    };
+    let mut existing = topics.clone();
     let mut read = || {
         if !topics.is_empty() {
-            let counts = admin.partition_counts(topics, REQUEST_TIMEOUT)?;
+            let counts = admin.partition_counts(&topics, REQUEST_TIMEOUT)?;
             existing = counts.into_iter().map(|(name, _)| name).collect();
         }
         let mut all = vec![Settings::default(); existing.len()];
@@ -61,7 +68,8 @@ pub(in crate::runtime) fn read(admin: &mut dyn Admin, topics: &[String]) -> Resu
     }
     .into_iter();
     let with_settings = |name| (name, all.next().filter(|settings| !settings.get(POLICY).is_empty()));
-    Ok(existing.into_iter().map(with_settings).collect())
+    let progress = progress.into_iter().map(|(name, _)| (name, Some(Settings::default())));
+    Ok(existing.into_iter().map(with_settings).chain(progress).collect())
 }
 
 impl Settings {
@@ -111,7 +119,7 @@ impl Settings {
         };
         findings
             .into_iter()
-            .filter(|(.., is_found)| *is_found && topic.kind != super::Kind::Progress)
+            .filter(|(.., is_found)| *is_found)
             .map(exposure)
             .collect()
     }

@@ -16,7 +16,6 @@ use millstream::{
 use crate::support::{
     RawWriter, running_app, set_topic_config,
     site::{TestEnv, now_ms},
-    wait_for_requests,
 };
 
 /// Passes all values through one partition of a repartition topic.
@@ -58,12 +57,12 @@ async fn expect_usual_delay(env: &TestEnv, app: KafkaStreams) {
     env.close(app).await.unwrap();
 }
 
-/// Returns the administrative requests and commits of an idle application, during ten lookups of its committed offsets.
+/// Returns the administrative requests and commits of an idle application, during two seconds.
 async fn idle_requests(env: &TestEnv) -> u64 {
-    wait_for_requests(&env.cluster, RequestKind::FetchOffsets, 3).await;
+    tokio::time::sleep(millis(600)).await;
     let count = || env.cluster.requests(RequestKind::Admin) + env.cluster.requests(RequestKind::EndTransaction);
     let before = count();
-    wait_for_requests(&env.cluster, RequestKind::FetchOffsets, 10).await;
+    tokio::time::sleep(seconds(2)).await;
     count() - before
 }
 

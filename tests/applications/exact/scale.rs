@@ -133,7 +133,7 @@ async fn an_idle_instance_does_not_poll_all_offsets() {
     assert!(fetches <= 5, "{fetches} offset fetches");
 }
 
-/// Half of 240 MB arrive for the instance that runs. None of it can have a result yet, so most should stay in its topic.
+/// Half of 100 MB arrive for the instance that runs. None of it can have a result yet, so all beyond 32 MiB should stay in its topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_instance_pauses_the_writers_of_the_others() {
     let shop = Shop::new(4);
@@ -143,7 +143,7 @@ async fn a_stalled_instance_pauses_the_writers_of_the_others() {
         app.handle().pause().unwrap();
     }
     tokio::time::sleep(seconds(1)).await;
-    shop.pay(0..24_000, 10_000);
+    shop.pay(0..10_000, 10_000);
     one.handle().resume().unwrap();
     until("the limit is near", || one.metrics().records_processed > 3_000).await;
     let mut processed = 0;
@@ -151,9 +151,9 @@ async fn a_stalled_instance_pauses_the_writers_of_the_others() {
         processed = one.metrics().records_processed;
         tokio::time::sleep(seconds(2)).await;
     }
-    assert!(processed <= 6_400, "{processed} records of 10 kB were sent ahead");
+    assert!(processed <= 4_200, "{processed} records of 10 kB were sent ahead");
     two.handle().resume().unwrap();
-    shop.assert_sorted(24_000).await;
+    shop.assert_sorted(10_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

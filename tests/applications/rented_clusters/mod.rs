@@ -5,6 +5,7 @@ mod changed_settings;
 mod in_advance;
 mod policies;
 mod quotas;
+mod restarts;
 mod restricted;
 mod wrong_settings;
 

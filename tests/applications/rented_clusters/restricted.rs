@@ -17,6 +17,8 @@ pub(super) struct Rules {
     pub(super) may_create: bool,
     pub(super) may_alter: bool,
     pub(super) may_describe: bool,
+    /// Whether the principal has any ACL on the progress topic.
+    pub(super) sees_progress: bool,
 }
 
 pub(super) const FREE: Rules = Rules {
@@ -24,6 +26,7 @@ pub(super) const FREE: Rules = Rules {
     may_create: true,
     may_alter: true,
     may_describe: true,
+    sees_progress: true,
 };
 pub(super) const FIXED: Rules = Rules {
     may_alter: false,
@@ -96,11 +99,17 @@ impl Admin for RestrictedAdmin {
         cluster_id() -> Option<String>;
         topics() -> Vec<String>;
         topic_ids(topics: &[String]) -> Vec<Option<TopicId>>;
-        partition_counts(topics: &[String]) -> Vec<(String, i32)>;
         delete_topics(topics: &[String]) -> ();
         offsets(partitions: &[TopicPartition], isolation: Isolation) -> Vec<(i64, i64)>;
         offsets_since(partitions: &[TopicPartition], since_ms: i64) -> Vec<Option<i64>>;
         delete_records(below: &[(TopicPartition, i64)]) -> ();
+    }
+
+    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> cluster::Result<Vec<(String, i32)>> {
+        match self.1.sees_progress || !topics.iter().any(|topic| topic.ends_with("-progress")) {
+            true => self.0.partition_counts(topics, timeout),
+            false => Err(ClusterError::new(ErrorClass::Fatal, 29, "TOPIC_AUTHORIZATION_FAILED")),
+        }
     }
 
     fn topic_setting(

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::support::{delete_topic, set_topic_config, visit_records};
 
-const TOTALS: &str = "v1-totals-changelog";
+pub(super) const TOTALS: &str = "v1-totals-changelog";
 const VERSIONS: &str = "v1-millstream-versions";
 
 /// Runs `totals` with a changelog that has the default policy, and lets its first record expire.
@@ -82,9 +82,9 @@ async fn a_restore_from_an_expired_changelog_is_refused_after_the_administrator_
     assert_refused(site.run(site.app("v1"), totals()).await, "cleanup.policy=delete");
 }
 
-const SUMS: &str = "v1-sums-changelog";
+pub(super) const SUMS: &str = "v1-sums-changelog";
 
-fn hourly_sums(grace: Duration, retention: Option<&str>) -> Topology {
+pub(super) fn hourly_sums(grace: Duration, retention: Option<&str>) -> Topology {
     crate::support::site::topology(|builder| {
         let store = retention.into_iter().fold(Materialized::named("sums"), |store, ms| {
             store.topic_config("retention.ms", ms)

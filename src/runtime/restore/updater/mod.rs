@@ -142,7 +142,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) horizon: Option<HorizonTracker>,
     /// The hash of the cluster ID, once it is known.
     pub(crate) cluster_hash: Option<u32>,
-    completeness: Arc<Completeness>,
+    pub(super) completeness: Arc<Completeness>,
     pub(crate) tombstone_retention: TombstoneRetention,
     pub(crate) positions: Arc<Positions>,
     pub(crate) patterns: Arc<Patterns>,
@@ -397,12 +397,21 @@ impl UpdaterParts {
     pub(in crate::runtime) fn restore(
         &mut self,
         name: String,
-        database: TaskDatabase,
+        mut database: TaskDatabase,
         changelogs: Vec<Changelog>,
         (tables, committed): (&[SourceTable], &[OffsetToCommit]),
         purpose: Purpose,
     ) -> Result<RestoringTask> {
         for log in &changelogs {
+            // The last offset of a changelog is a transaction marker. If the store lacks only that, it is whole.
+            let ChangelogBounds { first, end } = log.bounds;
+            if self.config.exactly_once()
+                && log.limit.is_none()
+                && first == end
+                && database.offset(log.store) == Some(end - 1)
+            {
+                database.restore(log.store, &[], end).map_err(restore_error)?;
+            }
             let (from, retained) = (
                 database.offset(log.store).unwrap_or(0),
                 log.bounds.first..log.bounds.end,

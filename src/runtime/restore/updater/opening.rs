@@ -1,6 +1,6 @@
 //! Opens tasks in batches. The tasks of a batch share their broker requests, and their databases open in parallel.
 
-use std::{thread, time::Duration};
+use std::{slice::from_ref, thread, time::Duration};
 
 use super::{
     BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_TIMEOUT, Stage, StateUpdater, respond, restore_error,
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     clock::{Now, before},
-    cluster::TopicPartition,
+    cluster::{Isolation, TopicPartition},
     dsl::engine::{ExpiredResults, OffsetReset, SourceIndex, Subtopology, TopicRef},
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
@@ -110,6 +110,20 @@ impl StateUpdater {
         let tables = parts.source_tables(subtopology, task, &request.committed)?;
         let changelogs = parts.changelogs(subtopology, task, Some(&inputs), &tables, lookups)?;
         let log_metadata = TaskLogMetadata::take(parts, request, subtopology, &inputs, &changelogs, lookups)?;
+        for input in &inputs {
+            let Some((offset, _)) = input.committed else { continue };
+            parts.completeness.check_committed((&input.partition, offset), || {
+                let bounds = lookups.offsets(
+                    parts.admin.as_mut(),
+                    from_ref(&input.partition),
+                    Isolation::ReadUncommitted,
+                );
+                Ok(bounds
+                    .map_err(retry_if_transient)?
+                    .first()
+                    .map_or(0, |(first, _)| *first))
+            })?;
+        }
         Ok(OpeningPlan {
             request,
             subtopology,

@@ -61,12 +61,31 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
         plan.found.extend(exposures);
     }
     plan.actions.extend(repair(early));
-    if let Some(review) = review {
-        check_expired_manifest(review, plan, *now_ms)?;
+    let mut recorded = Vec::from_iter(review.iter().flat_map(|review| &review.old.exposures).cloned());
+    if let Some(review) = review
+        && check_expired_manifest(review, plan, *now_ms)?
+    {
+        // What it remembered is lost. A compacted changelog that lacks its first offsets has then had the same policy.
+        let compacted = plan.topics.iter().filter(|topic| topic.is_compacted_changelog());
+        recorded.extend(compacted.map(|topic| Exposure {
+            topic: topic.name().clone(),
+            danger: Danger::Deletion,
+            setting: "cleanup.policy".to_owned(),
+            value: "delete".to_owned(),
+            begins_ms: None,
+            ended_ms: None,
+        }));
+        recorded.retain(|lost| found.get(&lost.topic).is_some_and(Option::is_some));
     }
-    if !review.is_some_and(Review::accepts_all) {
-        let recorded = review.iter().flat_map(|review| &review.old.exposures);
-        remember(cx, plan, recorded.cloned().collect(), *now_ms)?;
+    match review.is_some_and(Review::accepts_all) {
+        true => plan.warnings.extend(recorded.iter().map(|lost| {
+            format!(
+                "topology_changes is Always, so no later restore is refused because {} may have lost records: {}",
+                lost.topic,
+                effect(lost)
+            )
+        })),
+        false => remember(cx, plan, recorded, *now_ms)?,
     }
     Ok(repair(late))
 }
@@ -143,14 +162,14 @@ fn onset(review: &Review<'_>, found: &Exposure, now_ms: i64) -> Option<i64> {
 }
 
 /// If retention has deleted the manifest, only the version that has run last may start. Only an ordered topology records
-/// which that is, because the offset metadata of any other has the large format of Kafka Streams.
-fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> Known {
+/// which that is, because the offset metadata of any other has the large format of Kafka Streams. Returns whether it has expired.
+fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> Known<bool> {
     let (facts, topic) = (review.cx.facts, manifest::topic(&review.cx.config.application_id));
     let ordering = review.cx.topology.event_time().ordering_slack();
     plan.manifest_mark = ordering.map(|_| ManifestMark::new(review.new, now_ms));
     let may_have_expired = plan.settings.contains_key(&topic) && matches!(review.stored, StoredManifest::Nothing);
     if !may_have_expired || facts.bounds(&topic)?.all(|(_, range)| range.start == 0) {
-        return Ok(());
+        return Ok(false);
     }
     let message = format!(
         "retention has deleted the manifest from {topic}, so this start cannot detect a change that the state does not allow"
@@ -171,7 +190,7 @@ fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> 
             "{message}; if an operator with state has changed, rebuild that state"
         )),
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Keeps each exposure that has removed a record or still can, until such a record is no longer needed.
@@ -201,7 +220,9 @@ fn remember(cx: Context<'_>, plan: &mut Plan, mut recorded: Vec<Exposure>, now_m
     plan.exposures.extend(cx.unrepaired.iter().cloned());
     plan.exposures.retain(|exposure| {
         let time = now_ms.max(exposure.begins_ms.filter(|_| exposure.ended_ms.is_none()).unwrap_or(0));
-        plan.topics.iter().any(|topic| topic.is_harmed_by(exposure, time))
+        plan.topics
+            .iter()
+            .any(|topic| topic.is_harmed_by(exposure, time, i64::MAX))
     });
     Ok(())
 }

@@ -146,7 +146,10 @@ impl ProgressExchange {
         let Some(sent_at) = channel.ready_since() else {
             return Ok(());
         };
-        if let Some((_, true)) = self.outage.replace((now, false)) {
+        // The first report of a channel is empty, and proves less than a real one.
+        if self.sent.is_some()
+            && let Some((_, true)) = self.outage.replace((now, false))
+        {
             tracing::info!("the progress topic can be used again");
         }
         if !(self.shared.take_new_promises() || is_due) {
@@ -181,6 +184,7 @@ impl ProgressExchange {
     fn back_off(&mut self, error: &ClusterError, now: Duration) {
         // The others may miss this instance's reports now, so all their partitions count as unreported.
         self.peers.expire(Duration::MAX);
+        self.sent = None;
         let (since, is_logged) = self.outage.get_or_insert((now, false));
         let lasting = now.saturating_sub(*since);
         self.open_at = now + lasting.clamp(INTERVAL, MAX_BACKOFF);
