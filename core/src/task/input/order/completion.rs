@@ -16,14 +16,18 @@ pub struct Completion {
 }
 
 impl Inputs {
-    /// Returns `None` while results are being emitted, or are withheld by a follower.
+    /// Returns `None` while results are being emitted, are withheld by a follower, or may still be written by a promotion.
     pub(crate) fn completion(
         &mut self,
         graph: &TaskGraph,
         (horizons, check): (&[Horizon], &IdleCheck),
         now: Now,
     ) -> Option<Completion> {
-        if graph.is_emitting() || self.order().is_some_and(|order| order.is_follower()) {
+        if graph.is_emitting()
+            || self
+                .order()
+                .is_some_and(|order| order.is_follower() || order.is_frozen())
+        {
             return None;
         }
         let calls = graph.calls();
