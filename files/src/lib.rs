@@ -16,6 +16,7 @@
 //! let input = FileInput::<Payment>::open("2025/*.csv.gz").key(|p| p.card.clone()).time(|p| p.at);
 //! let output = FileOutput::<Payment>::create("suspicious.jsonl");
 //! ```
+#![warn(missing_debug_implementations)]
 #[cfg(feature = "_flags")]
 #[doc(hidden)]
 pub mod flags;

@@ -24,6 +24,8 @@ struct Details {
     missing: Option<String>,
     /// Whether the field's type rejected `NA`, so that null is worth trying.
     is_na: bool,
+    /// Whether a date has two readings, so that a later date of the file may decide between them.
+    needs_date_order: bool,
 }
 
 impl Problem {
@@ -35,6 +37,7 @@ impl Problem {
             column: None,
             missing: None,
             is_na: false,
+            needs_date_order: false,
         }))
     }
 
@@ -85,6 +88,15 @@ impl Problem {
     pub(crate) fn caused_by_na(mut self, is_na: bool) -> Self {
         self.0.is_na = is_na;
         self
+    }
+
+    pub(crate) fn caused_by_date_order(mut self) -> Self {
+        self.0.needs_date_order = true;
+        self
+    }
+
+    pub(crate) fn needs_date_order(&self) -> bool {
+        self.0.needs_date_order
     }
 
     pub(crate) fn is_na_in(&self, column: Option<&str>) -> bool {

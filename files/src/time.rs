@@ -1,5 +1,5 @@
 //! Parses the timestamps in files: ISO 8601 text, epoch numbers in any unit, or text in a format that the user sets.
-use std::fmt;
+use std::{cell::Cell, fmt};
 
 use jiff::{
     civil::{DateTime, Time},
@@ -24,8 +24,13 @@ const DATE_AND_HOUR: std::ops::Range<i128> = 2_000_000_000..2_030_000_000;
 /// It is read from ISO 8601 text, epoch numbers of any unit, and Parquet timestamps and dates. It is written as a
 /// Parquet timestamp, and as ISO 8601 text in CSV. In JSON and in topics it is a number of milliseconds.
 ///
-/// Text may also be `2025/03/04 10:30`, or `04.03.2025` with the day first. Times without an offset are in UTC, and all
-/// are rounded down to milliseconds. An INT96 time that overflowed in Spark gets Spark's value, not pyarrow's.
+/// Text may also be `2025/03/04 10:30`, `04.03.2025` with the day first, or have an English month, as in
+/// `Mar 4, 2025 10:30 AM`. Times without an offset are in UTC, and all are rounded down to milliseconds. An INT96 time
+/// that overflowed in Spark gets Spark's value, not pyarrow's.
+///
+/// A file may have dates such as `03/04/2025` if one of its times, such as `13/04/2025`, shows whether the day or the
+/// month comes first. In a pipe, that time must come before them. A file with both orders is an error. This form is not
+/// read in a struct with `#[serde(flatten)]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 
@@ -148,6 +153,8 @@ impl std::str::FromStr for TimeUnit {
 pub(crate) struct TimeParser {
     pub(crate) format: Option<String>,
     pub(crate) unit: Option<TimeUnit>,
+    /// Whether the day is before the month in `03/04/2025`, once a date has shown that. Each file has its own parser.
+    pub(crate) is_day_first: Cell<Option<bool>>,
 }
 
 impl TimeParser {
@@ -176,13 +183,41 @@ impl TimeParser {
         if let Some((whole, billionths)) = split_decimal(text) {
             return self.epoch_to_ms(whole, billionths);
         }
-        parse_calendar_time(text).ok_or_else(|| match has_ambiguous_date(text) {
-            true => Problem::setting(
-                "the date is ambiguous, because the day or the month may come first, or a year of two digits",
-                "set the time format (`time_format`), such as \"%d/%m/%Y %H:%M:%S\", \"%m/%d/%Y %H:%M\" or \"%d.%m.%y\"",
-            ),
-            false => Problem::row("expected an ISO 8601 time or an epoch number (other forms need `time_format`)"),
-        })
+        if let Some(ms) = parse_calendar_time(text) {
+            return Ok(ms);
+        }
+        let (date, rest) = text.split_once([' ', 'T', ',']).unwrap_or((text, ""));
+        let readings = match date_parts(date, &['/', '-', '.']) {
+            Some([first, _, last]) if first.len() <= 2 && last.len() <= 2 => return Err(ambiguous_date()),
+            Some([first, second, year]) if year.len() == 4 && !date.contains('.') => {
+                [[year, second, first], [year, first, second]].map(|date| parse_date_and_time(date, rest))
+            }
+            _ => [None, None],
+        };
+        self.choose(readings)
+    }
+
+    /// Chooses between the readings of a date with the day first and with the month first.
+    fn choose(&self, readings: [Option<i64>; 2]) -> Result<i64, Problem> {
+        let (ms, is_day_first) = match (readings, self.is_day_first.get()) {
+            ([Some(ms), Some(other)], _) if ms == other => return Ok(ms),
+            ([Some(_), Some(_)], None) => return Err(ambiguous_date().caused_by_date_order()),
+            ([Some(ms), _], None | Some(true)) => (ms, true),
+            ([_, Some(ms)], None | Some(false)) => (ms, false),
+            ([None, None], _) => {
+                return Err(Problem::row(
+                    "expected an ISO 8601 time or an epoch number (other forms need `time_format`)",
+                ));
+            }
+            _ => {
+                return Err(Problem::setting(
+                    "some dates of the file have the day first, and others the month",
+                    "correct the dates, or set the time format (`time_format`) to make the others bad rows",
+                ));
+            }
+        };
+        self.is_day_first.set(Some(is_day_first));
+        Ok(ms)
     }
 
     fn epoch_to_ms(&self, whole: i128, billionths: i128) -> Result<i64, Problem> {
@@ -210,6 +245,13 @@ impl TimeParser {
             exact.and_then(|n| i64::try_from(n.checked_mul(unit.nanoseconds())?.div_euclid(BILLION * 1_000_000)).ok());
         ms.ok_or_else(|| Problem::row("the time is out of range"))
     }
+}
+
+fn ambiguous_date() -> Problem {
+    Problem::setting(
+        "the date is ambiguous, because the day or the month may come first, or a year of two digits",
+        "set the time format (`time_format`), such as \"%d/%m/%Y %H:%M:%S\", \"%m/%d/%Y %H:%M\" or \"%d.%m.%y\"",
+    )
 }
 
 /// Splits a decimal number into its whole part and its billionths. For example, `-1.5` gives `(-1, -500_000_000)`.
@@ -241,21 +283,63 @@ fn split_decimal(text: &str) -> Option<(i128, i128)> {
 /// Parses ISO 8601, and other forms in which day and month cannot be confused, such as `2025/3/4` and `04.03.2025`.
 fn parse_calendar_time(text: &str) -> Option<i64> {
     parse_iso_8601(text).or_else(|| {
-        let (date, rest) = text.split_once([' ', 'T']).unwrap_or((text, ""));
-        let (year, month, day) = match (date_parts(date, &['/', '-']), date_parts(date, &['.'])) {
-            (Some([year, month, day]), _) | (_, Some([year, month, day])) if year.len() == 4 => (year, month, day),
-            (_, Some([day, month, year])) if year.len() == 4 => (year, month, day),
-            _ => return None,
-        };
-        let rest = rest.trim().trim_end_matches("UTC").trim_end_matches("GMT");
-        let time = rest.replace(" +", "+").replace(" -", "-").replace(" Z", "Z");
-        let time = match time.find(':') {
-            None if time.is_empty() => "00:00".to_owned(),
-            Some(1) => format!("0{time}"),
-            _ => time,
-        };
-        parse_iso_8601(format!("{year}-{month:0>2}-{day:0>2}T{time}").trim_end())
+        let (date, rest) = text.split_once([' ', 'T', ',']).unwrap_or((text, ""));
+        match (date_parts(date, &['/', '-']), date_parts(date, &['.'])) {
+            (Some(date), _) | (_, Some(date)) if date[0].len() == 4 => parse_date_and_time(date, rest),
+            (_, Some([day, month, year])) if year.len() == 4 => parse_date_and_time([year, month, day], rest),
+            _ => parse_with_month_name(text),
+        }
     })
+}
+
+/// Parses `4 March 2025`, `Mar 4, 2025`, `04-MAR-2025` and `2025-Mar-04`, each with an optional weekday and time.
+fn parse_with_month_name(text: &str) -> Option<i64> {
+    const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
+    const MONTHS: &str = "january february march april may june july august september october november december";
+    let number = |names: &str, word: &str| {
+        let word = Some(word.to_ascii_lowercase()).filter(|word| word.len() >= 3)?;
+        Some((names.split(' ').position(|name| name.starts_with(&word))? + 1).to_string())
+    };
+    let (weekday, rest) = split_word(text);
+    let (first, rest) = split_word(number(WEEKDAYS, weekday).map_or(text, |_| rest));
+    let (second, rest) = split_word(rest);
+    let (third, rest) = split_word(rest);
+    let (year, month, day) = match number(MONTHS, first) {
+        Some(month) => (third, month, second),
+        None if first.len() == 4 => (first, number(MONTHS, second)?, third),
+        None => (third, number(MONTHS, second)?, first),
+    };
+    let time = rest.trim_start_matches([',', ' ']).trim_start_matches("at ");
+    parse_date_and_time([year, &month, day], time).filter(|_| year.len() == 4)
+}
+
+/// Splits off the first run of digits or of letters, and drops the punctuation before it.
+fn split_word(text: &str) -> (&str, &str) {
+    let text = text.trim_start_matches([' ', ',', '/', '-', '.']);
+    let is_number = text.starts_with(|c: char| c.is_ascii_digit());
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() || c.is_ascii_digit() != is_number);
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+/// Parses a date and the text after it: nothing, or a time of day with an optional `AM` or `PM` and offset.
+fn parse_date_and_time([year, month, day]: [&str; 3], rest: &str) -> Option<i64> {
+    let rest = rest.trim().trim_end_matches("UTC").trim_end_matches("GMT");
+    let time = rest.replace(" +", "+").replace(" -", "-").replace(" Z", "Z");
+    let halves = [("AM", 0), ("am", 0), ("PM", 12), ("pm", 12)];
+    // The name of a time zone in brackets may have those letters too.
+    let half = (halves.iter().filter(|_| !time.contains('[')))
+        .find_map(|(name, start)| Some((time.split_once(name)?, *start)));
+    let time = match (half, time.find(':')) {
+        (Some(((clock, offset), start)), _) => {
+            let (hour, minutes) = clock.trim().split_once(':')?;
+            let hour = hour.parse::<u8>().ok().filter(|hour| (1..=12).contains(hour))?;
+            format!("{:02}:{minutes}{offset}", hour % 12 + start)
+        }
+        (None, None) if time.is_empty() => "00:00".to_owned(),
+        (None, Some(1)) => format!("0{time}"),
+        (None, _) => time.clone(),
+    };
+    parse_iso_8601(format!("{year}-{month:0>2}-{day:0>2}T{time}").trim_end())
 }
 
 fn parse_iso_8601(text: &str) -> Option<i64> {
@@ -299,10 +383,4 @@ fn date_parts<'a>(date: &'a str, separators: &[char]) -> Option<[&'a str; 3]> {
     let parts: [&str; 3] = date.splitn(4, separators).collect::<Vec<_>>().try_into().ok()?;
     let is_number = |part: &&str| (1..=4).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
     parts.iter().all(is_number).then_some(parts)
-}
-
-fn has_ambiguous_date(text: &str) -> bool {
-    let date = text.split([' ', 'T', ',']).next().unwrap_or_default();
-    let is_short = |[first, _, last]: [&str; 3]| first.len() <= 2 && (last.len() <= 2 || !date.contains('.'));
-    date_parts(date, &['/', '-', '.']).is_some_and(is_short)
 }

@@ -21,10 +21,7 @@ use super::{
     source::Source,
     text::{Text, not_unicode},
 };
-use crate::{
-    MAX_ROW_BYTES,
-    problem::{EXPORT_AGAIN, Problem},
-};
+use crate::problem::{EXPORT_AGAIN, Problem};
 
 pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
@@ -43,7 +40,7 @@ impl CsvSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
         let mut text = Text::open(path)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
-        let mut records = Records::new(text.reader, dialect.delimiter, settings.quoting, MAX_ROW_BYTES);
+        let mut records = Records::with_separator(text.reader, dialect.separator, settings.quoting);
         let (names, max_width) = match &settings.column_names {
             Some(names) => {
                 records.skip_lines(dialect.header_line)?;

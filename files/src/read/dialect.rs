@@ -8,10 +8,10 @@ use super::{
     binding::{is_header, same_name},
     notation::Notation,
     number::{DecimalMark, FieldKind},
-    records::Records,
+    records::{Records, Separator},
     settings::Settings,
 };
-use crate::{MAX_ROW_BYTES, Quoting, VALUE_COLUMN, problem::Problem};
+use crate::{Quoting, VALUE_COLUMN, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
@@ -21,7 +21,7 @@ const HEADER_ROWS: usize = 20;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub(super) struct Dialect {
-    pub(super) delimiter: u8,
+    pub(super) separator: Separator,
     /// Counted from 1, or 0 if there is no header.
     pub(super) header_line: u64,
     /// True if the detected header may really be the first data row of a file without a header.
@@ -35,6 +35,8 @@ struct SampleRow {
     width: usize,
     /// The fields, without trailing blank ones.
     fields: Vec<String>,
+    /// Whether spaces were skipped after each delimiter.
+    is_spaced: bool,
 }
 
 impl Dialect {
@@ -51,11 +53,19 @@ impl Dialect {
         let mut best = None;
         let mut first_problem = None;
         for delimiter in delimiters {
-            let (rows, problem) = sample_rows(sample, delimiter, settings.quoting, settings.header_line.unwrap_or(1));
+            let (first_line, [spaced, plain]) = (settings.header_line.unwrap_or(1), separators(delimiter));
+            let spaced_rows = Rc::new(sample_rows(sample, spaced, settings.quoting, first_line).0);
+            let (rows, problem) = sample_rows(sample, plain, settings.quoting, first_line);
             let rows = Rc::new(rows);
             first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
-            for (index, header) in rows.iter().enumerate().take(candidates) {
+            for (index, row) in rows.iter().enumerate().take(candidates) {
+                // A header with a space after each delimiter changes how all rows are split.
+                let (separator, rows, index) = match spaced_rows.iter().position(|other| other.line == row.line) {
+                    Some(index) if spaced_rows[index].is_spaced => (spaced, &spaced_rows, index),
+                    _ => (plain, &rows, index),
+                };
+                let header = &rows[index];
                 let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
                 let matching_names = expected.iter().filter(is_in_header).count();
                 // With expected names, skip `is_unsplit_data`: a wrong header later fails with a missing column.
@@ -73,11 +83,11 @@ impl Dialect {
                 // rows below, then more than one column, then the earliest line, then the most columns.
                 let score = (matching_names, fits, width > 1, Reverse(header.line), width);
                 if best.as_ref().is_none_or(|(best, _, _, _)| score > *best) {
-                    best = Some((score, delimiter, rows.clone(), index));
+                    best = Some((score, separator, rows.clone(), index));
                 }
             }
         }
-        let Some((_, delimiter, rows, index)) = best else {
+        let Some((_, separator, rows, index)) = best else {
             return Err(first_problem.unwrap_or_else(|| no_header_error(sample)));
         };
         let (header, below) = (&rows[index], &rows[index + 1..]);
@@ -95,10 +105,10 @@ impl Dialect {
         // text. Two matches are enough by themselves, even if another column has a numeric name such as `2024`.
         let is_certain = header.fields.iter().filter(is_field).count() > 1 || is_header(&header.fields, is_known);
         Ok(Self {
-            delimiter,
+            separator,
             header_line: header.line,
             header_may_be_data: !expected.is_empty() && !is_certain,
-            notations: notations(below, header.width, delimiter, settings),
+            notations: notations(below, header.width, separator.delimiter, settings),
         })
     }
 
@@ -106,22 +116,26 @@ impl Dialect {
     fn for_names(names: &[String], sample: &[u8], delimiters: &[u8], settings: &Settings) -> Result<Self, Problem> {
         let (width, header_line) = (names.len(), settings.header_line.unwrap_or(0));
         let candidates = delimiters.iter().map(|&delimiter| {
-            let (rows, _) = sample_rows(sample, delimiter, settings.quoting, header_line.saturating_add(1));
+            let [spaced, plain] = separators(delimiter);
+            let header = (header_line > 0).then(|| sample_rows(sample, spaced, settings.quoting, header_line).0);
+            let is_spaced = header.is_some_and(|rows| rows.first().is_some_and(|row| row.is_spaced));
+            let separator = if is_spaced { spaced } else { plain };
+            let (rows, _) = sample_rows(sample, separator, settings.quoting, header_line.saturating_add(1));
             let fitting = rows
                 .iter()
                 .filter(|row| row.width >= width && row.fields.len() <= width);
-            (fitting.count(), delimiter, rows)
+            (fitting.count(), separator, rows)
         });
         match candidates.min_by_key(|(fitting, ..)| Reverse(*fitting)) {
-            Some((fitting, delimiter, rows)) if fitting > 0 || rows.is_empty() => {
+            Some((fitting, separator, rows)) if fitting > 0 || rows.is_empty() => {
                 if settings.header_line.is_none() {
                     check_no_header(&rows, names)?;
                 }
                 Ok(Self {
-                    delimiter,
+                    separator,
                     header_line,
                     header_may_be_data: false,
-                    notations: notations(&rows, width, delimiter, settings),
+                    notations: notations(&rows, width, separator.delimiter, settings),
                 })
             }
             _ => Err(Problem::setting(
@@ -130,6 +144,11 @@ impl Dialect {
             )),
         }
     }
+}
+
+/// Returns the separator with and without spaces.
+fn separators(delimiter: u8) -> [Separator; 2] {
+    [true, false].map(|is_spaced| Separator { delimiter, is_spaced })
 }
 
 /// Fails if the first full row has only text, and either repeats `names` or has a word above a column of numbers or times.
@@ -177,8 +196,13 @@ fn no_header_error(sample: &[u8]) -> Problem {
 
 /// Parses the non-empty rows of `sample`, starting at `first_line`. A last row that the end of the sample cuts off is
 /// omitted. Also returns the parse error, if one ended the rows early.
-fn sample_rows(sample: &[u8], delimiter: u8, quoting: Quoting, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
-    let mut records = Records::new(sample, delimiter, quoting, MAX_ROW_BYTES);
+fn sample_rows(
+    sample: &[u8],
+    separator: Separator,
+    quoting: Quoting,
+    first_line: u64,
+) -> (Vec<SampleRow>, Option<Problem>) {
+    let mut records = Records::with_separator(sample, separator, quoting);
     let mut rows = Vec::new();
     let mut read = || -> Result<(), Problem> {
         records.skip_lines(first_line.saturating_sub(1))?;
@@ -188,8 +212,13 @@ fn sample_rows(sample: &[u8], delimiter: u8, quoting: Quoting, first_line: u64) 
             let text = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
             let fields: Vec<_> = (0..records.used_width()).map(text).collect();
             if !fields.is_empty() && !is_truncated {
-                let (line, width) = (records.line, records.width());
-                rows.push(SampleRow { line, width, fields });
+                let (line, width, is_spaced) = (records.line, records.width(), records.is_spaced());
+                rows.push(SampleRow {
+                    line,
+                    width,
+                    fields,
+                    is_spaced,
+                });
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Reads the key column, and detects identifiers that another tool has saved as floating-point numbers.
+//! Reads the key column, and detects identifiers that another tool has changed, so that they match no other input.
 use std::sync::Once;
 
 use serde::de::DeserializeOwned;
@@ -10,10 +10,33 @@ use super::{
 };
 use crate::problem::Problem;
 
+type IsSuspect = fn(&str) -> bool;
+
+/// Text keys that look like another key, but differ from it, with the warning for each. No other rows are needed:
+/// of two keys that differ only in their Unicode form, at least one is not in NFC.
+const SUSPECT_FORMS: [(IsSuspect, &str); 3] = [
+    (
+        |key| (key.strip_suffix(".0")).is_some_and(|whole| is_digits(whole.trim_start_matches('-'))),
+        "a key ends in `.0`, so it differs from the same integer in other inputs; export the column as integers or \
+         text, or use an `i64` key in a program",
+    ),
+    (
+        |key| key.trim().len() < key.len(),
+        "a key starts or ends with white space, so it differs from the same key without it; trim the column, or \
+         compute the key with `key` in a program",
+    ),
+    (
+        |key| !key.is_ascii() && !unicode_normalization::is_nfc(key),
+        "a key is not in the Unicode form NFC, so it differs from a key that looks the same; convert the column to \
+         the form that your other inputs have",
+    ),
+];
+
 pub(super) struct KeyColumn<K> {
     name: String,
     deserialize: fn(CellDeserializer<'_>) -> Result<K, Problem>,
-    warning: Once,
+    /// One warning for each of `SUSPECT_FORMS`.
+    warnings: [Once; SUSPECT_FORMS.len()],
 }
 
 impl<K> KeyColumn<K> {
@@ -24,7 +47,7 @@ impl<K> KeyColumn<K> {
         Self {
             name,
             deserialize: |cell| K::deserialize(cell),
-            warning: Once::new(),
+            warnings: [const { Once::new() }; SUSPECT_FORMS.len()],
         }
     }
 
@@ -40,17 +63,14 @@ impl<K> KeyColumn<K> {
                 "export the column from its source again, as text",
             ));
         }
-        let whole = cell.0.as_str().and_then(|text| text.strip_suffix(".0"));
-        if whole.is_some_and(|whole| is_digits(whole.trim_start_matches('-'))) {
-            self.warning.call_once(|| {
-                if is_text_key() {
-                    tracing::warn!(
-                        column = self.name,
-                        "a key ends in `.0`, so it differs from the same integer in other inputs; export the column \
-                         as integers or text, or use an `i64` key in a program"
-                    );
-                }
-            });
+        for ((is_suspect, text), warning) in SUSPECT_FORMS.iter().zip(&self.warnings) {
+            if !warning.is_completed() && cell.0.as_str().is_some_and(is_suspect) {
+                warning.call_once(|| {
+                    if is_text_key() {
+                        tracing::warn!(column = self.name, "{text}");
+                    }
+                });
+            }
         }
         match (self.deserialize)(cell) {
             Err(problem) if problem.is_na_in(None) => Ok(None),

@@ -65,6 +65,8 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 ///
 /// - Encoding: UTF-8 and UTF-16, with or without a byte-order mark, and gzip.
 /// - Lines: LF, CRLF and CR, line breaks in quotes, empty rows, and titles above the header.
+/// - Spaces: if each delimiter of the header is followed by a space, as in `card, amount`, the spaces after the
+///   delimiters are skipped in all rows. Any other file keeps them as part of its fields.
 /// - Numbers: `1234.5`, `1234,5`, `1.234,5`, `1,234.5`, `1 234,5` and `1e-5`. The column's first 200 rows decide what
 ///   `1.234` means, also in a text column of Parquet.
 /// - Currency: `$-5`, `-$5` and `5 €` in CSV and Parquet, if that is the only sign in the column's first 200 rows of
@@ -154,8 +156,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// Reads the key from a column, which need not be a field of `V`. An empty value is a null key.
     /// A text key such as `4.11111E+15` ends the input, because it has lost digits.
     ///
-    /// A `String` key keeps the `.0` of `17850.0`, with one warning. [`key`](Self::key) gets a field without these
-    /// checks.
+    /// A `String` key is never changed. One warning each reports a key with the `.0` of `17850.0`, with white space
+    /// around it, or in another Unicode form than NFC. [`key`](Self::key) gets a field without these checks.
     pub fn key_column(mut self, name: impl Into<String>) -> Self
     where
         K: DeserializeOwned,

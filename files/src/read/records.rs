@@ -7,13 +7,25 @@ use super::{
     quoting::{QuoteCheck, Quoting},
     text::{too_long, too_wide, windows_1252},
 };
-use crate::{MAX_COLUMNS, problem::Problem};
+use crate::{MAX_COLUMNS, MAX_ROW_BYTES, problem::Problem};
+
+/// What separates two fields.
+#[derive(Clone, Copy)]
+pub(super) struct Separator {
+    pub(super) delimiter: u8,
+    /// Whether the spaces after a delimiter are part of the separator, as in `a, b`.
+    pub(super) is_spaced: bool,
+}
 
 pub(crate) struct Records<R> {
     input: R,
     parser: csv_core::Reader,
     /// The caller asks for the result, because a title or an unused column may have any quotes.
     pub(super) quotes: QuoteCheck,
+    /// The delimiter, if the spaces after it are skipped.
+    spaced_delimiter: Option<u8>,
+    /// The index of the current record's first field that follows its delimiter without a space.
+    first_unspaced: Option<usize>,
     max_bytes: usize,
     /// The current record's unquoted fields, concatenated. Field `i` ends at `ends[i]`, and there are `width` fields.
     bytes: Vec<u8>,
@@ -49,6 +61,8 @@ impl<R: BufRead> Records<R> {
             input,
             parser: quoting.parser(delimiter),
             quotes: QuoteCheck::new(quoting, delimiter),
+            spaced_delimiter: None,
+            first_unspaced: None,
             max_bytes,
             bytes: vec![0; 1024],
             ends: vec![0; 32],
@@ -57,6 +71,14 @@ impl<R: BufRead> Records<R> {
             line: 0,
             spans_lines: false,
             is_unterminated: false,
+        }
+    }
+
+    /// Like `new`, for the rows of an input.
+    pub(super) fn with_separator(input: R, separator: Separator, quoting: Quoting) -> Self {
+        Self {
+            spaced_delimiter: separator.is_spaced.then_some(separator.delimiter),
+            ..Self::new(input, separator.delimiter, quoting, MAX_ROW_BYTES)
         }
     }
 
@@ -88,9 +110,30 @@ impl<R: BufRead> Records<R> {
         }
     }
 
+    /// Skips the spaces after a delimiter. The parser must not see them, or a quote after them would be text.
+    fn skip_spaces(&mut self) -> Result<(), Problem> {
+        let mut skipped = false;
+        loop {
+            let buffer = self.input.fill_buf().map_err(Problem::read_error)?;
+            match buffer.iter().take_while(|byte| **byte == b' ').count() {
+                0 => break,
+                spaces => self.input.consume(spaces),
+            }
+            skipped = true;
+        }
+        self.first_unspaced = self.first_unspaced.or((!skipped).then_some(self.width));
+        Ok(())
+    }
+
+    /// Returns whether spaces were skipped after each delimiter of the current record, apart from those at its end.
+    pub(super) fn is_spaced(&self) -> bool {
+        let width = self.used_width();
+        self.spaced_delimiter.is_some() && width > 1 && self.first_unspaced.is_none_or(|index| index >= width)
+    }
+
     /// Moves to the next record. Returns `false` at the end.
     pub(crate) fn advance(&mut self) -> Result<bool, Problem> {
-        self.width = 0;
+        (self.width, self.first_unspaced) = (0, None);
         if !self.skip_line_breaks()? {
             return Ok(false);
         }
@@ -102,6 +145,9 @@ impl<R: BufRead> Records<R> {
             self.is_unterminated = buffer.is_empty();
             // At the end of input, pass the parser a line break. That ends the last record, unless a quote is open.
             let buffer = if self.is_unterminated { &b"\n"[..] } else { buffer };
+            // The parser reads on after a delimiter, so give it one field at a time if spaces may follow.
+            let stop = |delimiter| buffer.iter().position(|byte| [delimiter, b'\r', b'\n'].contains(byte));
+            let buffer = self.spaced_delimiter.and_then(stop).map_or(buffer, |at| &buffer[..=at]);
             let (bytes, ends) = (&mut self.bytes[length..], &mut self.ends[self.width..]);
             let (result, read, written, fields) = self.parser.read_record(buffer, bytes, ends);
             self.lines.add(&buffer[..read]);
@@ -115,6 +161,9 @@ impl<R: BufRead> Records<R> {
             }
             if self.width > MAX_COLUMNS {
                 return Err(too_wide());
+            }
+            if self.spaced_delimiter.is_some() && fields > 0 && result != ReadRecordResult::Record {
+                self.skip_spaces()?;
             }
             match result {
                 ReadRecordResult::Record => {

@@ -73,8 +73,7 @@ pub(super) struct Decoder<V, K> {
 }
 
 impl<V: DeserializeOwned, K> Decoder<V, K> {
-    fn row(&self, source: &dyn Source, bindings: &Bindings) -> Result<Row<K, V>, Problem> {
-        let times = &self.settings.times;
+    fn row(&self, source: &dyn Source, bindings: &Bindings, times: &TimeParser) -> Result<Row<K, V>, Problem> {
         let is_tombstone = match &bindings.tombstone {
             Some(binding) => read(
                 binding,
@@ -85,7 +84,9 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
             None => false,
         };
         let is_value_needed = !is_tombstone || self.time.is_some() || matches!(self.key, Key::Function(_));
-        let value = is_value_needed.then(|| self.value(source, bindings)).transpose()?;
+        let value = is_value_needed
+            .then(|| self.value(source, bindings, times))
+            .transpose()?;
         let key = match (&self.key, &bindings.key) {
             (Key::Function(key), _) => value.as_ref().map(key),
             (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| key.read(cell))?,
@@ -110,8 +111,7 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
         Ok(Row::new(key, value.filter(|_| !is_tombstone), timestamp))
     }
 
-    fn value(&self, source: &dyn Source, bindings: &Bindings) -> Result<V, Problem> {
-        let times = &self.settings.times;
+    fn value(&self, source: &dyn Source, bindings: &Bindings, times: &TimeParser) -> Result<V, Problem> {
         match (self.settings.shape, source.json_line()) {
             (Shape::RawJson, Some(line)) => serde_json::from_str(line).map_err(json::invalid_json),
             (Shape::Single, Some(line)) if bindings.fields.is_empty() => {
@@ -174,6 +174,7 @@ pub(super) struct Reader {
     path: PathBuf,
     source: Box<dyn Source>,
     bindings: Option<Bindings>,
+    times: TimeParser,
 }
 
 impl Reader {
@@ -182,6 +183,7 @@ impl Reader {
             path: path.to_owned(),
             source: open(path, settings).map_err(|problem| InputError::Fatal(problem.into_error(path.display())))?,
             bindings: None,
+            times: settings.times.clone(),
         })
     }
 
@@ -189,20 +191,48 @@ impl Reader {
         &mut self,
         decoder: &Decoder<V, K>,
     ) -> Result<Option<Row<K, V>>, InputError> {
-        let row = self.decode(decoder);
+        let mut row = self.decode_next(decoder);
+        if row.as_ref().is_err_and(Problem::needs_date_order)
+            && let Some(is_day_first) = self.find_date_order(decoder)
+        {
+            self.times.is_day_first.set(Some(is_day_first));
+            row = self.decode(decoder).map(Some);
+        }
         row.map_err(|problem| {
             self.name_file_columns(problem, &decoder.settings)
                 .into_input_error(self.position())
         })
     }
 
-    fn decode<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Option<Row<K, V>>, Problem> {
+    /// Reads the file with a second reader, up to the first time that shows whether the day or the month comes first.
+    fn find_date_order<V: DeserializeOwned, K>(&self, decoder: &Decoder<V, K>) -> Option<bool> {
+        // Reopening a pipe would block, or would take rows from the first reader.
+        let mut ahead = self
+            .path
+            .is_file()
+            .then(|| Self::open(&self.path, &decoder.settings))?
+            .ok()?;
+        while ahead.times.is_day_first.get().is_none() {
+            match ahead.decode_next(decoder) {
+                Ok(None) => break,
+                Err(problem) if !problem.is_row_error() && !problem.needs_date_order() => break,
+                _ => {}
+            }
+        }
+        ahead.times.is_day_first.get()
+    }
+
+    fn decode_next<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Option<Row<K, V>>, Problem> {
         if !self.source.advance()? {
             return Ok(None);
         }
         if self.source.has_new_names() {
             self.bindings = None;
         }
+        self.decode(decoder).map(Some)
+    }
+
+    fn decode<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Row<K, V>, Problem> {
         let bindings = match &mut self.bindings {
             Some(bindings) => bindings,
             none => none.insert(Bindings::new(
@@ -211,7 +241,7 @@ impl Reader {
                 self.source.json_line().is_some(),
             )?),
         };
-        decoder.row(&*self.source, bindings).map(Some)
+        decoder.row(&*self.source, bindings, &self.times)
     }
 
     /// Rewrites a serde error, which names a field of the row type, so that it names the column of the file. If a

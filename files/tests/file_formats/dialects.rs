@@ -162,3 +162,26 @@ fn key_and_time_need_not_be_fields() {
         .collect();
     assert_eq!(found, [(Some(41), T, 12), (None, T + 1_000, 13)]);
 }
+
+#[test]
+fn spaces_after_delimiters_are_skipped_only_if_the_header_has_them_all() {
+    let folder = Folder::new();
+    let file = |header: &str| {
+        let text = format!("{header}\n0, card-3, \"a, b\"\n");
+        FileInput::<Value>::open(folder.file("p.csv", text)).time(|_| 0)
+    };
+    let row = json!({"n": 0, "card": "card-3", "note": "a, b"});
+    for header in [
+        "n, card, note",
+        "n,   card, \"note\"",
+        "n, card, note,",
+        "Report\nn, card, note",
+    ] {
+        assert_eq!(values(file(header)), std::slice::from_ref(&row), "{header}");
+    }
+    let renamed = file("a, b, c").header_line(1).column_names(["n", "card", "note"]);
+    assert_eq!(values(renamed), [row]);
+    for header in ["n,card,x,y", "n, card,x, y", "n,\" card\",\" x\",\" y\""] {
+        assert_eq!(values(file(header))[0]["card"], " card-3", "{header}");
+    }
+}

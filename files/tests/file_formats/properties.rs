@@ -89,6 +89,46 @@ proptest! {
     }
 
     #[test]
+    fn spaces_after_delimiters_do_not_change_the_rows(
+        payments in payments(),
+        separator in select(&[", ", "; ", "| ", ",   "][..]),
+        newline in select(&["\n", "\r\n", "\r"][..]),
+    ) {
+        let quoted = |text: String| match text.contains(['"', '\r', '\n', ',', ';', '|']) || text.starts_with(' ') {
+            true => format!("\"{}\"", text.replace('"', "\"\"")),
+            false => text,
+        };
+        let mut lines = vec![["at", "card_id", "amount", "note"].join(separator)];
+        lines.extend(payments.iter().cloned().map(|p| {
+            [p.at.to_string(), p.card_id, p.amount.to_string(), p.note.unwrap_or_default()].map(quoted).join(separator)
+        }));
+        let text = lines.join(newline);
+        prop_assert_eq!(values(Folder::new().payments("p.csv", &text)), payments, "{}", text);
+    }
+
+    #[test]
+    fn dates_with_one_reading_give_the_time_that_was_formatted(
+        seconds in 315_532_800..9_000_000_000_i64,
+        date in select(&["%d %B %Y", "%b %-d, %Y", "%a, %d %b %Y", "%d-%b-%Y", "%d/%m/%Y", "%-m/%-d/%Y"][..]),
+        time in select(&["%H:%M:%S", "%-H:%M:%S %z", "%-I:%M:%S %p"][..]),
+    ) {
+        let format = |seconds| jiff::Timestamp::from_second(seconds).unwrap().strftime(&format!("{date} {time}")).to_string();
+        // The second row is on the 13th, and so shows the order.
+        let text = format!("value;at\n1;{}\n1;{}\n", format(seconds), format(12 * 86_400));
+        let folder = Folder::new();
+        let found = rows(FileInput::<i64>::open(folder.file("t.csv", &text)).time_column("at"));
+        prop_assert_eq!(found[0].timestamp, seconds * 1_000, "{}", text);
+    }
+
+    #[test]
+    fn any_text_is_a_time_or_an_error(text in "(Mar|thu|[0-9]{1,4}|AM|pm|at |[-/., :+T\\[]|é){1,12}") {
+        let folder = Folder::new();
+        let file = folder.file("t.csv", format!("value;at\n1;{text}\n"));
+        let outcome = read(FileInput::<i64>::open(file).time_column("at"));
+        prop_assert_eq!(outcome.rows.len() + outcome.bad.len() + outcome.fatal.iter().len(), 1, "{}", text);
+    }
+
+    #[test]
     fn written_rows_are_read_back(payments in payments(), name in select(OUTPUTS)) {
         let folder = Folder::new();
         write(FileOutput::create(folder.path(name)).allow_formulas(), payments.clone()).unwrap();

@@ -148,3 +148,73 @@ fn a_date_and_a_time_of_day_are_joined() {
         assert_eq!(read(file(row)).bad.len(), 1, "{row}");
     }
 }
+
+/// The times of a file with these dates, as ISO 8601.
+fn times_of(dates: &[&str]) -> Result<Vec<String>, String> {
+    let outcome = read(input::<Timestamp>(&Folder::new(), &dates.join("\n1;")));
+    let times = outcome.rows.iter().map(|row| Timestamp(row.timestamp).to_string());
+    outcome.fatal.map_or_else(|| Ok(times.collect()), Err)
+}
+
+#[test]
+fn a_date_with_one_reading_needs_no_format() {
+    let folder = Folder::new();
+    for text in [
+        "13/03/2025 10:30",
+        "03-13-2025 10:30:00",
+        "3/13/2025, 10:30:00\u{202f}AM",
+        "13 March 2025 10:30",
+        "13-MAR-2025 10:30",
+        "13Mar2025 10:30",
+        "2025-Mar-13 10:30",
+        "March 13, 2025 at 12:30 pm +02:00",
+        "Thu, 13 Mar 2025 10:30:00 GMT",
+    ] {
+        assert_eq!(
+            rows(input::<Timestamp>(&folder, text))[0].timestamp,
+            T + 9 * 86_400_000,
+            "{text}"
+        );
+    }
+    assert_eq!(
+        times_of(&["03/03/2025 12:05 AM"]).unwrap(),
+        ["2025-03-03T00:05:00.000Z"]
+    );
+    for wrong in [
+        "13/13/2025",
+        "30 Feb 2025",
+        "13 Mar 25",
+        "13 Ma 2025",
+        "March 2025",
+        "13/03/2025 13:00 PM",
+    ] {
+        assert_eq!(read(input::<Timestamp>(&folder, wrong)).bad.len(), 1, "{wrong}");
+    }
+}
+
+#[test]
+fn any_date_of_a_file_decides_whether_the_day_comes_first() {
+    let first = |dates: &[&str]| times_of(dates).unwrap().swap_remove(0);
+    let ambiguous = vec!["03/04/2025"; 500];
+    assert_eq!(
+        first(&[&ambiguous[..], &["never", "13/04/2025"]].concat()),
+        "2025-04-03T00:00:00.000Z"
+    );
+    assert_eq!(first(&["03/04/2025", "03/13/2025"]), "2025-03-04T00:00:00.000Z");
+    assert_eq!(
+        times_of(&["13/03/2025", "01/04/2025"]).unwrap()[1],
+        "2025-04-01T00:00:00.000Z"
+    );
+    assert_contains(&times_of(&ambiguous).unwrap_err(), &["line 2", "ambiguous"]);
+    let mixed = times_of(&["03/04/2025", "13/04/2025", "04/14/2025"]);
+    assert_contains(&mixed.unwrap_err(), &["line 4", "others the month"]);
+}
+
+#[test]
+fn the_order_of_day_and_month_is_not_taken_from_another_file() {
+    let folder = Folder::new();
+    folder.file("a.csv", "value;at\n1;13/03/2025\n");
+    folder.file("b.csv", "value;at\n1;01/04/2025\n");
+    let both = FileInput::<i64>::open(folder.path("*.csv")).time_column("at");
+    assert_fails(both, &["b.csv", "ambiguous"]);
+}

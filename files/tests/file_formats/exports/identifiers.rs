@@ -92,3 +92,24 @@ fn integer_keys_with_a_fraction_cause_one_warning() {
     let log = fs::read_to_string(folder.path("log")).unwrap();
     assert!(log.matches("`i64` key").count() == 1 && !log.contains("1785"), "{log}");
 }
+
+#[test]
+fn keys_with_spaces_or_another_unicode_form_stay_and_cause_one_warning() {
+    for (keys, expected) in [
+        (["ann ", "\u{a0}ann"], Some("white space")),
+        (["ann-e\u{301}", "ann-\u{212b}"], Some("NFC")),
+        (["ann-é", "ann lee"], None),
+    ] {
+        let folder = Folder::new();
+        folder.put("p.csv", format!("card,at,amount\n{},0,1\n{},0,1\n", keys[0], keys[1]));
+        let log = tracing_subscriber::fmt().with_writer(fs::File::create(folder.path("log")).unwrap());
+        let found = tracing::subscriber::with_default(log.finish(), || read(folder.open("p.csv"), line).unwrap());
+        assert_eq!(found, keys.map(|key| format!("{key} 1 -")));
+        let log = fs::read_to_string(folder.path("log")).unwrap();
+        assert_eq!(log.lines().count(), usize::from(expected.is_some()), "{log}");
+        assert!(
+            log.contains(expected.unwrap_or_default()) && !log.contains("ann"),
+            "{log}"
+        );
+    }
+}
