@@ -1,4 +1,8 @@
-//! The traits through which Millstream uses a Kafka cluster, and their implementations.
+//! The clusters that an application can run on: [`kafka::KafkaCluster`] for real brokers, and
+//! [`memory::MemoryCluster`] for tests.
+//!
+//! Both implement [`Cluster`], whose [`Admin`] client manages topics. To write and read records, use
+//! [`ClusterExt`](crate::client::ClusterExt).
 pub use millstream_cluster::*;
 pub(crate) use millstream_kafka::internal::{self as connection, open_connections};
 #[doc(inline)]
@@ -10,12 +14,14 @@ pub mod kafka {
 }
 
 /// The former module path of [`kafka::KafkaCluster`].
+#[doc(hidden)]
 pub mod rdkafka {
     #[doc(no_inline)]
     pub use super::kafka::KafkaCluster;
 }
 
 /// The client for groups, offsets and topics, without a consumer or producer.
+#[doc(hidden)]
 pub mod wire {
     pub use millstream_kafka::{WireClient, WireConfig};
 }

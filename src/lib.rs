@@ -12,10 +12,15 @@
 //!     .flat_map_values(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
 //!     .group_by(|_, word| word.clone())
 //!     .count()
-//!     .to_stream()
+//!     .updates()
 //!     .to("counts");
-//! let topology = builder.build().unwrap();
-//! assert_eq!(topology.subtopologies().len(), 2); // re-keyed records go through a repartition topic
+//! let topology = builder.build()?;
+//!
+//! // The test driver needs no broker. `KafkaStreams` runs the same topology on Kafka.
+//! let driver = TopologyTestDriver::new(&topology)?;
+//! driver.pipe("lines", None::<String>, "to be or not to be".to_owned())?;
+//! assert_eq!(driver.read::<String, i64>("counts")?.pop(), Some(("be".to_owned(), 2)));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! [`StreamsBuilder::exact`](prelude::StreamsBuilder::exact) implies exactly-once and event-time order, and `build`
@@ -47,8 +52,9 @@
 //!
 //! ## Write your own operator
 //!
-//! - A [`Processor`](prelude::Processor) handles one record at a time, with punctuations, timers and stores.
-//! - [`Store`](prelude::Store) defines such a store.
+//! - [`process_keyed`](prelude::KStream::process_keyed) calls a closure with the state and the timers of each key.
+//! - A [`Processor`](prelude::Processor) can also change keys and use several stores, each defined by a
+//!   [`Store`](prelude::Store).
 //!
 //! ## Run and query an application
 //!
@@ -59,8 +65,10 @@
 //!
 //! - [`TopologyTestDriver`](testing::TopologyTestDriver) runs a topology record by record.
 //! - [`MemoryCluster`](cluster::memory::MemoryCluster) is an in-process cluster for a whole application.
+//! - [`Replay`](replay::Replay) runs a topology on recorded input, such as files.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
 
 mod application_scope;
 pub mod client;

@@ -4,6 +4,7 @@
 //! Modules use each other in one direction (`cargo xtask tidy` guards it): `driver`, `grouped`, `operators`, `options`,
 //! `table`, `stream`, `processor`, `store`, `topology`, `engine`, then `serde` and `window`.
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
 pub mod driver;
 pub mod engine;
 #[doc(hidden)]
@@ -20,6 +21,9 @@ pub mod table;
 pub mod testing;
 pub mod topology;
 pub mod window;
+
+#[doc(hidden)]
+pub use millstream_record::opaque_debug;
 
 /// Common imports for writing a topology.
 pub mod prelude {

@@ -48,6 +48,7 @@ pub struct Reader<K, V> {
     value: SharedSerde<V>,
     fetched_records: VecDeque<ReceivedRecord<K, V>>,
 }
+millstream_dsl::opaque_debug!(Reader<K, V>);
 
 impl<K, V> Reader<K, V> {
     pub(super) fn open<C: Cluster + ?Sized>(

@@ -31,6 +31,7 @@ pub struct Writer<K, V> {
     buffers: (Vec<u8>, Vec<u8>),
     in_flight: bool,
 }
+millstream_dsl::opaque_debug!(Writer < K, V > { topic });
 
 impl<K, V> Writer<K, V> {
     pub(super) fn open<C: Cluster + ?Sized>(

@@ -44,6 +44,7 @@ pub struct Scan<K, V> {
     raw: RawScan,
     failed: bool,
 }
+millstream_dsl::opaque_debug!(Scan<K, V>);
 
 impl<K, V> Scan<K, V> {
     pub(super) fn new(local: Local<K, V>, range: Range, order: Order) -> Self {

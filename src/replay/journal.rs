@@ -51,6 +51,7 @@ pub struct JournalInput {
     /// The partition and the journal offset of the last row.
     last: (i32, i64),
 }
+millstream_dsl::opaque_debug!(JournalInput { topic });
 
 /// A row that can move between threads, which `Headers` cannot.
 struct Fetched {

@@ -357,6 +357,7 @@ pub struct KafkaStreamsBuilder {
     connectors: crate::runtime::connect::DeclaredConnectors,
     handle: StreamsHandle,
 }
+millstream_dsl::opaque_debug!(KafkaStreamsBuilder);
 
 macro_rules! settings {
     ($($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*);)*) => {

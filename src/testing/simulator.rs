@@ -28,6 +28,7 @@ use crate::{
 pub struct Simulator {
     plan: Plan,
 }
+millstream_dsl::opaque_debug!(Simulator);
 
 /// Watches the committed records of a topic while the simulation runs.
 pub(super) type Watch = Box<dyn FnMut(&SeenRecord) -> Result<(), String>>;

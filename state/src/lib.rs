@@ -4,6 +4,7 @@
 //! serves as write buffer, record cache and transaction buffer. A commit writes the overlay and its changelog offsets
 //! in one atomic batch. The crate does not depend on Kafka: changelog records go to a `ChangeLogger`.
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
 mod database;
 #[cfg(test)]
 mod decoders;

@@ -3,6 +3,8 @@
 //! Clients are polled, and block only where documented. A client with background threads calls a [`Waker`] when it has
 //! a result.
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
+#[doc(hidden)]
 pub mod classic;
 #[doc(hidden)]
 pub mod codes;
@@ -79,6 +81,7 @@ impl TopicId {
 }
 
 /// Wakes a thread that waits for records, a group response or a command.
+#[doc(hidden)]
 pub trait Waker: Send + Sync {
     /// Wakes the thread. If the thread is not waiting yet, its next wait returns immediately.
     fn wake(&self);
@@ -86,6 +89,7 @@ pub trait Waker: Send + Sync {
 
 /// A waker for clients that never wait.
 #[doc(hidden)]
+#[derive(Debug)]
 pub struct NoopWaker;
 
 impl Waker for NoopWaker {
@@ -177,6 +181,7 @@ pub enum Isolation {
 }
 /// The settings of one consumer.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct ConsumerConfig {
     /// The `client.id` sent to brokers.
     pub client_id: String,
@@ -193,6 +198,7 @@ impl ConsumerConfig {
 }
 /// The settings of one producer.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct ProducerConfig {
     /// The `client.id` sent to brokers.
     pub client_id: String,
@@ -214,11 +220,15 @@ impl ProducerConfig {
 }
 
 /// Creates the clients of a cluster. All threads share it.
+///
+/// The methods for consumers, producers and group members follow the Kafka protocol, and are hidden here.
 pub trait Cluster: Send + Sync {
     /// Creates a consumer without assigned partitions.
+    #[doc(hidden)]
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>>;
     /// Creates a consumer for an application. The consumer does not join the group. `group_id` is for clients such as
     /// librdkafka, which require a `group.id` and an ACL for that group even with manual assignment.
+    #[doc(hidden)]
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let _ = group_id;
         self.consumer(config, waker)
@@ -234,10 +244,13 @@ pub trait Cluster: Send + Sync {
         Ok(None)
     }
     /// Creates a producer. Call `poll_init_transactions` on a transactional one before use.
+    #[doc(hidden)]
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>>;
     /// Creates a client for a group's heartbeats and offsets.
+    #[doc(hidden)]
     fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>>;
     /// Creates a member of a classic group. The default implementation fails.
+    #[doc(hidden)]
     fn classic_member(
         &self,
         _client_id: &str,
@@ -298,6 +311,7 @@ impl<C: Cluster + ?Sized> Cluster for Arc<C> {
 }
 
 /// Owns fetched records of one partition, in offset order.
+#[doc(hidden)]
 pub trait RecordBatch {
     /// Returns the number of records.
     fn len(&self) -> usize;
@@ -314,6 +328,7 @@ pub trait RecordBatch {
     }
 }
 /// The result of [`Consumer::fetch`].
+#[doc(hidden)]
 pub enum Fetched {
     /// The next records of the partition.
     Records(Box<dyn RecordBatch>),
@@ -326,6 +341,7 @@ pub enum Fetched {
     /// No records have arrived yet.
     Nothing,
 }
+millstream_record::opaque_debug!(Fetched);
 /// The offset at which a consumer starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartOffset {
@@ -338,6 +354,7 @@ pub enum StartOffset {
 }
 
 /// Reads assigned partitions; never a member of a group. Owned by one thread.
+#[doc(hidden)]
 pub trait Consumer: Send {
     /// Assigns a partition. If the offset does not exist, `fetch` fails with `Corrupted`, and the caller applies its
     /// reset policy.
@@ -413,8 +430,10 @@ pub trait Consumer: Send {
 
 /// A producer's handle for a topic, which avoids a lookup by name for each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(hidden)]
 pub struct TopicHandle(pub u32);
 /// A serialized record to send.
+#[doc(hidden)]
 pub struct ProducerRecord<'a> {
     /// The topic.
     pub topic: TopicHandle,
@@ -429,6 +448,7 @@ pub struct ProducerRecord<'a> {
     /// The record headers.
     pub headers: Option<&'a millstream_record::Headers>,
 }
+millstream_record::opaque_debug!(ProducerRecord<'a> { partition, timestamp });
 
 impl<'a> ProducerRecord<'a> {
     /// Creates a record without a timestamp or headers.
@@ -452,6 +472,8 @@ impl<'a> ProducerRecord<'a> {
     }
 }
 /// The result of [`Producer::send`].
+#[derive(Debug)]
+#[doc(hidden)]
 pub enum Sent {
     /// The record is buffered, but not yet acknowledged.
     Queued,
@@ -482,6 +504,7 @@ impl OffsetToCommit {
 }
 /// The group metadata that is sent with an offset commit. Do not cache it, because a rebalance changes the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct GroupIdentity {
     /// The group, which is the application ID.
     pub group_id: String,
@@ -513,6 +536,8 @@ impl GroupIdentity {
 }
 
 /// The state of a polled operation.
+#[derive(Debug)]
+#[doc(hidden)]
 pub enum Step<T> {
     /// The step has completed.
     Done(T),
@@ -523,6 +548,7 @@ pub enum Step<T> {
 /// Writes records, in transactions if it has a transactional ID. Owned by one thread.
 ///
 /// After an error of any class except `Retry` and `Refused`, replace the producer with a new one with the same ID.
+#[doc(hidden)]
 pub trait Producer: Send {
     /// Resolves a topic name to a handle for this producer.
     fn topic(&mut self, name: &str) -> Result<TopicHandle>;
@@ -595,6 +621,7 @@ impl TaskId {
 }
 /// The topics of a topology, as the group coordinator sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct TopologyDescription {
     /// One entry per sub-topology.
     pub subtopologies: Vec<SubtopologyDescription>,
@@ -615,6 +642,7 @@ impl TopologyDescription {
 /// The topics of a sub-topology. Each list is sorted by name, and co-partition groups index into `source_topics` and
 /// `repartition_source_topics`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct SubtopologyDescription {
     /// The number of the sub-topology, as text.
     pub id: String,
@@ -669,6 +697,7 @@ impl TopicInfo {
 }
 /// Topics that must have the same partition count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct CopartitionGroup {
     /// Indexes into [`SubtopologyDescription::source_topics`].
     pub source_topics: Vec<i16>,
@@ -677,6 +706,7 @@ pub struct CopartitionGroup {
 }
 /// A member's tasks by role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct TaskLists {
     /// Tasks that process records.
     pub active: Vec<TaskId>,
@@ -699,6 +729,7 @@ impl TaskLists {
 
 /// A StreamsGroupHeartbeat request. A field that is `None` is unchanged since the previous heartbeat.
 #[derive(Clone, Debug, Default)]
+#[doc(hidden)]
 pub struct HeartbeatRequest {
     /// The member's ID in the group.
     pub member_id: String,
@@ -723,6 +754,7 @@ pub struct HeartbeatRequest {
 }
 /// A StreamsGroupHeartbeat response.
 #[derive(Clone, Debug, Default)]
+#[doc(hidden)]
 pub struct HeartbeatResponse {
     /// The member's current epoch.
     pub member_epoch: i32,
@@ -737,6 +769,7 @@ pub struct HeartbeatResponse {
 }
 /// A request to the group coordinator.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub enum GroupRequest {
     /// A StreamsGroupHeartbeat.
     Heartbeat(HeartbeatRequest),
@@ -776,6 +809,7 @@ impl GroupRequest {
 }
 /// The response to a [`GroupRequest`].
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub enum GroupResponse {
     /// A StreamsGroupHeartbeat response.
     Heartbeat(HeartbeatResponse),
@@ -788,6 +822,7 @@ pub enum GroupResponse {
 }
 /// A member as its group sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct MemberDescription {
     /// The member's current epoch.
     pub member_epoch: i32,
@@ -796,11 +831,13 @@ pub struct MemberDescription {
 }
 /// Matches a response to its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(hidden)]
 pub struct RequestId(pub u64);
 
 /// A client of the group coordinator. It handles coordinator discovery, reconnection and version negotiation. Each
 /// request completes exactly once, with `Retry` after a lost connection or a timeout. A broker without streams groups
 /// causes a `Fatal` error that names the required version.
+#[doc(hidden)]
 pub trait GroupClient: Send {
     /// Queues a request without blocking.
     fn send(&mut self, request: GroupRequest) -> RequestId;

@@ -3,6 +3,7 @@ use crate::{ClusterError, ErrorClass, ProducerRecord, codes::MESSAGE_TOO_LARGE};
 
 /// The compressed size of a batch that contains only this record. A broker compares that size with `max.message.bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum RecordSize {
     /// The number of bytes.
     Exact(usize),

@@ -8,6 +8,7 @@ use crate::TopicPartition;
 
 /// A fingerprint of a record's key, value and timestamp. It ignores headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(hidden)]
 pub struct RecordPrint(u64);
 
 impl RecordPrint {
@@ -26,6 +27,7 @@ impl RecordPrint {
 /// A record that the producer accepted and a broker rejected for its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct RefusedRecord {
     /// Its destination.
     pub partition: TopicPartition,

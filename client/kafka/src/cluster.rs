@@ -183,6 +183,7 @@ pub struct KafkaCluster {
     records: RecordClient,
     wire: WireClient,
 }
+millstream_record::opaque_debug!(KafkaCluster);
 
 impl KafkaCluster {
     /// Validates the properties. No connection is opened until a client is used.

@@ -16,6 +16,7 @@ pub trait Clock: Send + Sync {
 }
 
 /// Real time: the wall clock read once, then advanced by the monotonic clock so that it never jumps.
+#[derive(Debug)]
 pub struct SystemClock {
     started_ms: i64,
     started: Instant,
@@ -51,6 +52,7 @@ impl Clock for SystemClock {
 }
 
 /// A clock that moves only when it is advanced.
+#[derive(Debug)]
 pub struct ManualClock {
     now_ms: AtomicI64,
 }

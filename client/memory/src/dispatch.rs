@@ -19,6 +19,7 @@ pub struct MemoryCluster {
     /// The simulated network, or `None` if requests and responses are delivered immediately.
     network: Option<Arc<dyn Network>>,
 }
+millstream_record::opaque_debug!(MemoryCluster);
 
 struct Shared {
     /// The cluster ID, which is generated on first use.

@@ -7,6 +7,7 @@
 //! Not implemented: authorization, quotas, consumer groups (KIP-848), and static members and warm-up tasks of streams
 //! groups.
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
 mod admin;
 mod batch;
 mod broker;

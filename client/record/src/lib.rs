@@ -1,6 +1,23 @@
 //! Raw records and their headers, shared by Millstream's clients, stores and operators.
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
 use std::{cell::RefCell, rc::Rc};
+
+/// Implements `Debug` without bounds on the type's parameters, and prints only the listed fields. It is for types
+/// that hold functions, which have no `Debug`, or payloads and secrets, which must not be logged.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! opaque_debug {
+    ($name:ident $(<$($parameter:tt $(: $bound:ident)?),+>)? $({ $($field:ident),+ })?) => {
+        impl $(<$($parameter $(: $bound)?),+>)? ::core::fmt::Debug for $name $(<$($parameter),+>)? {
+            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+                f.debug_struct(stringify!($name))
+                    $($(.field(stringify!($field), &self.$field))+)?
+                    .finish_non_exhaustive()
+            }
+        }
+    };
+}
 
 /// One record header; a value may be null.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +121,7 @@ pub struct RawRecord<'a> {
     /// The headers, not yet decoded.
     pub headers: RawHeaders<'a>,
 }
+opaque_debug!(RawRecord<'a> { topic, offset, timestamp });
 
 /// Borrowed headers, decoded on demand.
 #[derive(Clone, Copy)]
@@ -113,6 +131,7 @@ pub enum RawHeaders<'a> {
     /// Headers that are not yet decoded.
     Lazy(&'a dyn HeaderSource),
 }
+opaque_debug!(RawHeaders<'a>);
 
 /// A source of encoded headers.
 pub trait HeaderSource {

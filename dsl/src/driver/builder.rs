@@ -15,7 +15,7 @@ use crate::{engine::Handlers, topology::Topology, window::whole_millis};
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.table_with::<String, i64>("in", Materialized::named("rows")).to_stream().to("out");
 /// let topology = builder.build()?;
 /// let driver = TopologyTestDriver::builder(&topology)
@@ -37,6 +37,7 @@ pub struct DriverBuilder<'t> {
     topology: &'t Topology,
     settings: Settings,
 }
+millstream_record::opaque_debug!(DriverBuilder<'t>);
 
 impl<'t> DriverBuilder<'t> {
     pub(super) fn new(topology: &'t Topology) -> Self {
@@ -58,7 +59,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let topology = builder.build()?;
     /// let driver = TopologyTestDriver::builder(&topology).application_id("shop").build()?;
@@ -79,7 +80,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let tens = |n: &i64| (0..*n).collect::<Vec<i64>>();
     /// let counts = builder.stream::<String, i64>("in").flat_map_values(tens).group_by_key().count();
     /// counts.to_stream().to("out");
@@ -102,7 +103,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let topology = builder.build()?;
     /// let driver = TopologyTestDriver::builder(&topology).initial_wall_clock_ms(1_700_000_000_000).build()?;
@@ -176,7 +177,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let topology = builder.build()?;
     /// let handlers = Handlers { deserialization: std::sync::Arc::new(LogAndContinue), ..Handlers::default() };
@@ -197,7 +198,7 @@ impl<'t> DriverBuilder<'t> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream_state::{MemoryDisk, StateEngine};
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let topology = builder.build()?;
     /// let disk = MemoryDisk::new("instance-1"); // outlives the drivers: what does a restart find?
@@ -220,7 +221,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let hangs = |_| std::future::pending::<Result<i64, BoxError>>();
     /// builder.stream::<i64, i64>("in").map_values_async(hangs, Async::named("score").or_else(|_, _, _| -1)).to("out");
     /// let driver = TopologyTestDriver::builder(&builder.build()?).manual_calls().build()?;
@@ -239,7 +240,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
     /// let topology = builder.build()?;
     /// let driver = TopologyTestDriver::builder(&topology).build()?;

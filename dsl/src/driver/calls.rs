@@ -94,7 +94,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let hangs = |_| std::future::pending::<Result<(), BoxError>>();
     /// builder.stream::<String, i64>("in").for_each_async(hangs, Async::named("publish"));
     /// let driver = TopologyTestDriver::builder(&builder.build()?).manual_calls().build()?;

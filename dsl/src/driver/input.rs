@@ -22,7 +22,7 @@ use crate::window::whole_millis;
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
 /// use std::time::Duration;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, i64>("in").to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?.auto_advance(100, Duration::from_millis(10));
@@ -48,6 +48,7 @@ pub struct TestInput<K, V> {
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
     no_headers: Headers,
 }
+millstream_record::opaque_debug!(TestInput < K, V > { topic });
 
 impl<K, V> TestInput<K, V> {
     pub(super) fn new(core: Rc<Core>, topic: &str, key: SharedSerde<K>, value: SharedSerde<V>) -> Result<Self> {
@@ -71,7 +72,7 @@ impl<K, V> TestInput<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?.auto_advance(1_000, seconds(1));
@@ -94,7 +95,7 @@ impl<K, V> TestInput<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -115,7 +116,7 @@ impl<K, V> TestInput<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -140,7 +141,7 @@ impl<K, V> TestInput<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -163,7 +164,7 @@ impl<K, V> TestInput<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -221,6 +222,7 @@ pub struct InputRecord<'a, K, V> {
     timestamp_ms: Option<i64>,
     headers: Headers,
 }
+millstream_record::opaque_debug!(InputRecord<'a, K, V>);
 
 impl<K, V> InputRecord<'_, K, V> {
     /// Sets the timestamp in milliseconds since the epoch. Default: the handle's clock.
@@ -228,7 +230,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -246,7 +248,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -265,7 +267,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -287,7 +289,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;

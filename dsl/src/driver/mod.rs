@@ -69,7 +69,7 @@ impl From<ProducedRef<'_>> for ProducedRecord {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let counts = builder.stream::<String, String>("words").group_by(|_, word: &String| word.clone()).count_with("counts");
 /// counts.to_stream().to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -105,6 +105,7 @@ impl From<ProducedRef<'_>> for ProducedRecord {
 pub struct TopologyTestDriver {
     core: Rc<Core>,
 }
+millstream_record::opaque_debug!(TopologyTestDriver);
 
 impl TopologyTestDriver {
     /// Creates a driver with default settings. Use [`TopologyTestDriver::builder`] to change them.
@@ -112,7 +113,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("in", StringSerde, I64Serde)?.pipe("a", 21)?;
@@ -131,7 +132,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let topology = builder.build()?;
     /// let driver = TopologyTestDriver::builder(&topology).initial_wall_clock_ms(1_000).build()?;
@@ -147,7 +148,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -174,7 +175,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -202,7 +203,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -237,8 +238,8 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -273,8 +274,8 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let visits = SessionWindows::of(minutes(30));
+    /// let builder = StreamsBuilder::exact();
+    /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(visits).count_with("visits");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -305,7 +306,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -339,7 +340,8 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// builder.stream::<String, i64>("in").group_by_key().count_with(Materialized::named("counts").logging(false));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let counts = driver.store_spec("counts")?;
@@ -360,7 +362,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 7i64)?;
@@ -376,7 +378,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 7i64, 1_000)?;
@@ -400,7 +402,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 7i64)?;
@@ -420,7 +422,7 @@ impl TopologyTestDriver {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::driver::DriverError;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let no_number = driver.pipe_bytes("in", Some(b"a"), Some(b"?"), 1_000, &Headers::new());
@@ -459,7 +461,8 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// struct Beats;
     /// impl FixedKeyProcessor<String, i64, i64> for Beats {
     ///     fn init(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>) -> Result<(), BoxError> {
@@ -562,7 +565,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.advance_wall_clock(minutes(1))?;
@@ -578,7 +581,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -598,7 +601,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -618,7 +621,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -642,7 +645,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -662,7 +665,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -683,7 +686,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// use std::{cell::Cell, rc::Rc};
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -707,8 +710,8 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -753,7 +756,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -772,7 +775,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -795,7 +798,7 @@ impl TopologyTestDriver {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Connection(std::sync::mpsc::Sender<&'static str>);
     /// impl FixedKeyProcessor<String, i64, i64> for Connection {
     ///     fn process(

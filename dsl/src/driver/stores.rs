@@ -49,7 +49,7 @@ impl<K, V> Codec<K, V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// driver.input("in", StringSerde, I64Serde)?.at_ms(10).pipe("a", 1)?;
@@ -66,6 +66,7 @@ pub struct KeyValueView<K, V> {
     pub(super) codec: Codec<K, V>,
     pub(super) store: Rc<KeyValueStore>,
 }
+millstream_record::opaque_debug!(KeyValueView<K, V>);
 
 impl<K, V> KeyValueView<K, V> {
     /// Like [`get`](Self::get), with a borrowed key such as `&str`, which it copies.
@@ -81,7 +82,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -103,7 +104,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -128,7 +129,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -151,7 +152,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -184,7 +185,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let known = builder.stream::<String, i64>("in-orders").group_by_key().count_with("orders");
     /// known.to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -218,7 +219,7 @@ impl<K, V> KeyValueView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -242,7 +243,7 @@ impl<K, V> KeyValueView<K, V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in").group_by_key();
 /// stream.windowed_by(TimeWindows::of(millis(10)).grace(seconds(1))).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -263,6 +264,7 @@ pub struct WindowView<K, V> {
     pub(super) window_size_ms: i64,
     pub(super) varying: Box<dyn Fn(i64) -> Option<Window>>,
 }
+millstream_record::opaque_debug!(WindowView<K, V>);
 
 impl<K, V> WindowView<K, V> {
     /// Returns the value of the window of a key that starts at `start_ms`.
@@ -270,8 +272,8 @@ impl<K, V> WindowView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -297,8 +299,8 @@ impl<K, V> WindowView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// let kept = Materialized::named("counts").retention(hours(1));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with(kept);
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -327,8 +329,8 @@ impl<K, V> WindowView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -366,7 +368,7 @@ impl<K, V> WindowView<K, V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in").group_by_key();
 /// stream.windowed_by(SessionWindows::of(millis(10)).grace(seconds(1))).count_with("visits");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -383,6 +385,7 @@ pub struct SessionView<K, V> {
     pub(super) codec: Codec<K, V>,
     pub(super) store: Rc<SessionStore>,
 }
+millstream_record::opaque_debug!(SessionView<K, V>);
 
 impl<K, V> SessionView<K, V> {
     /// Returns the sessions of a key.
@@ -390,8 +393,8 @@ impl<K, V> SessionView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let visits = SessionWindows::of(minutes(30));
+    /// let builder = StreamsBuilder::exact();
+    /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(visits).count_with("visits");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -420,8 +423,8 @@ impl<K, V> SessionView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let visits = SessionWindows::of(minutes(30));
+    /// let builder = StreamsBuilder::exact();
+    /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(visits).count_with("visits");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -465,7 +468,7 @@ pub struct Version<V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -481,6 +484,7 @@ pub struct VersionedView<K, V> {
     pub(super) codec: Codec<K, V>,
     pub(super) store: Rc<VersionedStore>,
 }
+millstream_record::opaque_debug!(VersionedView<K, V>);
 
 impl<K, V> VersionedView<K, V> {
     /// Returns the latest value of a key.
@@ -488,7 +492,7 @@ impl<K, V> VersionedView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -511,7 +515,7 @@ impl<K, V> VersionedView<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;

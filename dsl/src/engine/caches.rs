@@ -19,6 +19,7 @@ pub struct TableCache {
     only_writes: bool,
     pub(crate) feeds_join: bool,
 }
+millstream_record::opaque_debug!(TableCache);
 
 impl TableCache {
     /// Returns the number of cached updates.

@@ -38,6 +38,7 @@ pub struct OutgoingRecord<'a> {
     /// Headers.
     pub headers: &'a Headers,
 }
+millstream_record::opaque_debug!(OutgoingRecord<'a>);
 
 /// The destination of a task's output: the runtime's producer, or the test driver. Changelog writes go through
 /// `millstream_state::ChangeLogger` instead.
@@ -58,6 +59,7 @@ pub trait Collector {
 }
 
 /// Discards all records.
+#[derive(Debug)]
 pub struct NoOutput;
 
 impl Collector for NoOutput {

@@ -70,6 +70,7 @@ pub struct TaskContext {
     pub(crate) encoded: super::encoded::EncodedJson,
     pub(super) keeps_decoded: Cell<bool>,
 }
+millstream_record::opaque_debug!(TaskContext);
 
 impl TaskContext {
     pub(crate) fn new(environment: TaskEnvironment, source_errors: ErrorsByTopic) -> Self {

@@ -22,3 +22,4 @@ pub struct TaskEnvironment {
     /// The wall-clock time when the task is built, in milliseconds since the epoch.
     pub wall_clock_ms: i64,
 }
+millstream_record::opaque_debug!(TaskEnvironment);

@@ -26,6 +26,7 @@ pub struct AnyPort {
     /// Whether the operator, or one downstream in the same task, is a side of a table-table or foreign-key join.
     pub(crate) feeds_join: bool,
 }
+millstream_record::opaque_debug!(AnyPort);
 impl AnyPort {
     pub(crate) fn into_table_join_side(self) -> Self {
         Self {
@@ -156,6 +157,7 @@ pub struct NodeScope<'a> {
     /// The stores that the node may use.
     pub(crate) reachable: &'a [ReachableStore<'a>],
 }
+millstream_record::opaque_debug!(NodeScope<'a>);
 
 impl NodeScope<'_> {
     /// Returns the name of the node.

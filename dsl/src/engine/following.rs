@@ -31,7 +31,7 @@ pub(crate) struct Following {
 }
 
 /// What a source has done with a record.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Admission {
     /// The record leaves no trace, not even in the journal.
     #[default]

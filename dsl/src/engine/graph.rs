@@ -59,6 +59,7 @@ pub struct TaskGraph {
     pub(crate) clocks: Clocks,
     pub(crate) headers: RefCell<Headers>,
 }
+millstream_record::opaque_debug!(TaskGraph);
 
 impl TaskGraph {
     /// Returns source topics; a `SourceIndex` points into this list.

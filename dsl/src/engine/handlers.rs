@@ -37,6 +37,7 @@ pub struct ErrorContext<'a> {
     /// Value bytes of the source record, where they are known.
     pub source_value: Option<&'a [u8]>,
 }
+millstream_record::opaque_debug!(ErrorContext<'a>);
 
 /// Handles records that cannot be deserialized. Kafka Streams: `DeserializationExceptionHandler`.
 pub trait DeserializationHandler: Send + Sync {
@@ -46,7 +47,7 @@ pub trait DeserializationHandler: Send + Sync {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::engine::{DeserializationHandler, ErrorContext, ProcessError, Response};
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let topology = builder.build()?;
     /// /// Skips invalid records of old producers.
@@ -82,7 +83,7 @@ pub trait ProcessingHandler: Send + Sync {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::engine::{ErrorContext, ProcessError, ProcessingHandler, Response};
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, String>("in");
     /// numbers.try_map_values_with(|text| text.parse::<i64>(), "parse").to("out");
     /// let topology = builder.build()?;
@@ -118,7 +119,7 @@ pub trait ProductionHandler: Send + Sync {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::{engine::{ErrorContext, ProcessError, ProductionHandler, Response}, serde::SerdeError};
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// /// Rejects negative numbers.
     /// #[derive(Clone, Copy)]
     /// struct Positive;
@@ -228,6 +229,7 @@ pub struct Handlers {
     /// Implied by `dead_letter_topic`.
     pub keep_source_bytes: bool,
 }
+millstream_record::opaque_debug!(Handlers);
 
 impl Default for Handlers {
     fn default() -> Self {

@@ -80,6 +80,7 @@ pub struct Marks {
     known_clocks: RefCell<BTreeSet<usize>>,
     incomplete_until: RefCell<BTreeMap<String, Rc<Cell<i64>>>>,
 }
+millstream_record::opaque_debug!(Marks);
 
 impl Marks {
     pub(crate) fn get(&self, mark: Mark, id: &str) -> Option<i64> {

@@ -23,6 +23,7 @@ pub enum GraphPart<'a> {
     /// The source of a topic without any operator, to extract timestamps. It needs no stores.
     Source(&'a TopicRef),
 }
+millstream_record::opaque_debug!(GraphPart<'a>);
 
 /// How a graph runs. There is no default, so that the runtime, a replay and the test driver each decide a new option.
 #[doc(hidden)]
@@ -43,6 +44,7 @@ pub struct GraphOptions<'a> {
     /// The real time at the start of a replay. If set, the wall clock follows the stamps.
     pub replay_start_ms: Option<i64>,
 }
+millstream_record::opaque_debug!(GraphOptions<'a>);
 
 impl<'a> GraphOptions<'a> {
     /// Returns the options of a graph that runs outside a stream thread, a replay and the test driver.

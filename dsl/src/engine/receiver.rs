@@ -43,6 +43,7 @@ pub enum Children<K, V> {
     /// Several children, which all receive the same references.
     Many(Box<[StreamPort<K, V>]>),
 }
+millstream_record::opaque_debug!(Children<K, V>);
 
 impl<K, V> Children<K, V> {
     /// Chooses the cheapest representation for the number of ports.
@@ -127,6 +128,7 @@ pub enum TableChildren<K, V> {
     /// Several children, which all receive the same references.
     Many(Box<[TablePort<K, V>]>),
 }
+millstream_record::opaque_debug!(TableChildren<K, V>);
 
 impl<K, V> TableChildren<K, V> {
     /// Chooses the cheapest representation for the number of ports.

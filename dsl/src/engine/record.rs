@@ -184,7 +184,7 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Marks;
     /// impl Processor<String, i64, String, i64> for Marks {
     ///     fn process(

@@ -22,6 +22,7 @@ thread_local! {
 /// The recent warnings of an instance, by message.
 #[derive(Clone, Default)]
 pub struct Repeats(Arc<Mutex<BTreeMap<String, PendingWarning>>>);
+millstream_record::opaque_debug!(Repeats);
 
 #[derive(Default)]
 struct PendingWarning {

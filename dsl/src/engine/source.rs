@@ -13,6 +13,7 @@ pub struct Skipped {
     /// Whether it was written after the history was loaded.
     pub(crate) is_late: bool,
 }
+millstream_record::opaque_debug!(Skipped);
 
 /// The entry point of a source topic into a task.
 pub trait SourcePort {

@@ -15,6 +15,7 @@ pub struct SourceErrors {
     /// Whether a failed record is skipped unless the application has a handler other than `LogAndFail`.
     pub(crate) skips_by_default: bool,
 }
+millstream_record::opaque_debug!(SourceErrors);
 
 impl SourceErrors {
     /// Whether both are known to treat every failure alike.

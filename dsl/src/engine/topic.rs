@@ -22,7 +22,7 @@ impl OffsetReset {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let recent = Consumed::topic("clicks").offset_reset(OffsetReset::by_duration(hours(6)));
     /// builder.stream::<String, String>(recent).to("out");
     /// let resets = builder.build()?.subtopologies().iter().flat_map(|s| s.resets.clone()).collect::<Vec<_>>();
@@ -74,7 +74,7 @@ impl InternalTopic {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.group_by_key().count_with("counts");
     /// let changelog = builder.build()?.subtopologies()[0].stores[0].changelog.clone().ok_or("none")?;
@@ -91,7 +91,7 @@ impl TopicRef {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
     /// let topology = builder.build()?;
     /// let names: Vec<String> = topology.subtopologies().iter().map(|s| s.sources[0].full_name("shop")).collect();
@@ -109,7 +109,7 @@ impl TopicRef {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
     /// let topology = builder.build()?;
     /// let names: Vec<&str> = topology.subtopologies().iter().map(|s| &**s.sources[0].name()).collect();
@@ -127,7 +127,7 @@ impl TopicRef {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>(Consumed::pattern("orders-.*")).to("out");
     /// let topology = builder.build()?;
     /// assert!(topology.subtopologies()[0].sources[0].is_pattern());

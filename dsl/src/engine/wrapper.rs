@@ -18,6 +18,7 @@ pub struct WrappedRecord<'a> {
     /// Headers of the record, or of the one that caused the update.
     pub headers: &'a Headers,
 }
+millstream_record::opaque_debug!(WrappedRecord<'a>);
 impl WrappedRecord<'_> {
     /// Returns the key, if it is a `K`.
     pub fn key<K: 'static>(&self) -> Option<&K> {

@@ -108,6 +108,7 @@ pub struct CogroupedKStream<K, A> {
     builder: BuilderRef,
     members: Vec<Rc<dyn Member<K, A>>>,
 }
+millstream_record::opaque_debug!(CogroupedKStream<K, A>);
 impl<K, A> Clone for CogroupedKStream<K, A> {
     fn clone(&self) -> Self {
         Self {
@@ -123,7 +124,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let words = builder.stream::<String, String>("words").group_by_key();
     /// clicks
@@ -147,7 +148,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// clicks.try_cogroup(add).aggregate(|| 0).to_stream().to("out");
@@ -175,7 +176,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let words = builder.stream::<String, String>("words").group_by_key();
     /// let all = clicks.cogroup(|_, n, sum: i64| sum + n);
@@ -201,7 +202,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let words = builder.stream::<String, String>("words").group_by_key();
     /// let all = clicks.cogroup(|_, n, sum: i64| sum + n);
@@ -241,7 +242,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// clicks.cogroup(|_, n, sum: i64| sum + n).aggregate(|| 0).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -259,7 +260,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let sums = clicks.cogroup(|_, n, sum: i64| sum + n).aggregate_with(|| 0, "sums");
     /// assert_eq!(sums.queryable_store_name(), Some("sums"));

@@ -18,6 +18,7 @@ pub struct TimeWindowedCogroupedKStream<K, A> {
     cogrouped: CogroupedKStream<K, A>,
     window_kind: TimeWindowKind,
 }
+millstream_record::opaque_debug!(TimeWindowedCogroupedKStream<K, A>);
 impl<K, A> Clone for TimeWindowedCogroupedKStream<K, A> {
     fn clone(&self) -> Self {
         Self {
@@ -35,13 +36,13 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let words = builder.stream::<String, String>("words").group_by_key();
     /// clicks
     ///     .cogroup(|_, n, sum: i64| sum + n)
     ///     .cogroup(&words, |_, word, sum| sum + word.len() as i64)
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .aggregate(|| 0)
     ///     .to_stream()
     ///     .map(|w, n| (w.key.clone(), n.unwrap_or(0)))
@@ -62,11 +63,11 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// clicks
     ///     .cogroup(|_, n, sum: i64| sum + n)
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .aggregate_with(|| 0, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -93,6 +94,7 @@ pub struct SessionWindowedCogroupedKStream<K, A> {
     cogrouped: CogroupedKStream<K, A>,
     windows: SessionWindows,
 }
+millstream_record::opaque_debug!(SessionWindowedCogroupedKStream<K, A>);
 impl<K, A> Clone for SessionWindowedCogroupedKStream<K, A> {
     fn clone(&self) -> Self {
         Self {
@@ -110,13 +112,13 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let words = builder.stream::<String, String>("words").group_by_key();
     /// clicks
     ///     .cogroup(|_, n, sum: i64| sum + n)
     ///     .cogroup(&words, |_, word, sum| sum + word.len() as i64)
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .aggregate(|| 0, |_, one, two| one + two)
     ///     .to_stream()
     ///     .map(|w, n| (w.key.clone(), n.unwrap_or(0)))
@@ -142,12 +144,12 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let merge = |_: &String, one: i64, two: i64| one.checked_add(two).map(Some).ok_or("too much");
     /// clicks
     ///     .cogroup(|_, n, sum: i64| sum + n)
-    ///     .windowed_by(SessionWindows::of(seconds(10)))
+    ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_aggregate_with(|| 0, merge, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))

@@ -66,11 +66,11 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -86,7 +86,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
@@ -108,11 +108,11 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(seconds(10)))
+    ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}-{}", w.window.start, w.window.end), n.unwrap_or(0)))
@@ -130,7 +130,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```compile_fail,E0599
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// StreamsBuilder::new().stream::<String, i64>("in").windowed_by(TimeWindows::of(seconds(10)));
+    /// StreamsBuilder::exact().stream::<String, i64>("in").windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)));
     /// ```
     #[doc(alias = "windowedBy")]
     #[must_use]
@@ -145,13 +145,13 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
     /// let words = builder.stream::<String, String>("words").group_by_key();
     /// clicks
     ///     .cogroup(|_, n, sum: i64| sum + n)
     ///     .cogroup(&words, |_, word, sum| sum + word.len() as i64)
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .aggregate(|| 0)
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))

@@ -23,7 +23,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut features = Rolling::<i64>::named("card");
     /// let [minute, hour] = features.sum("spent", [minutes(1), hours(1)], |cents| *cents);
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
@@ -50,7 +50,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
     /// cards.rolling_with(features, move |_, r| r[spent]).into_stream().to("out");
@@ -132,6 +132,7 @@ pub struct RollingKStream<K, V, W> {
     features: Rolling<V>,
     output: Output<V, W>,
 }
+millstream_record::opaque_debug!(RollingKStream<K, V, W>);
 
 impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// Counts a record in the named aggregations of later records only if its result matches a predicate. Its own
@@ -140,7 +141,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
     /// let totals = cards.rolling_with(features, move |_, r| r[spent]);
@@ -189,7 +190,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
     /// let mut disputes = Rolling::<String>::named("disputes");
@@ -222,7 +223,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
     /// let erasures = builder.stream::<String, Option<String>>("erasures").group_by_key();
@@ -258,7 +259,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
     /// cards.rolling_with(features, move |_, r| r[spent]).into_stream().to("out");

@@ -25,6 +25,7 @@ pub struct SessionWindowedKStream<K, V> {
     windows: SessionWindows,
     strategy: EmitStrategy,
 }
+millstream_record::opaque_debug!(SessionWindowedKStream<K, V>);
 impl<K, V> Clone for SessionWindowedKStream<K, V> {
     fn clone(&self) -> Self {
         Self {
@@ -54,11 +55,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .emit(EmitStrategy::OnWindowClose)
     ///     .count()
     ///     .to_stream()
@@ -87,9 +88,9 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let grouped = builder.stream::<String, i64>("in").group_by_key();
-    /// let windows = grouped.windowed_by(SessionWindows::of(millis(10)));
+    /// let windows = grouped.windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)));
     /// windows.late("too-late").to("late");
     /// let _counts = windows.count();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -108,11 +109,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -134,11 +135,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(seconds(10)))
+    ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count_with("counts")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -173,11 +174,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .reduce(|sum, n| sum + n)
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -199,8 +200,9 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let visits = builder.stream::<String, i64>("in").group_by_key().windowed_by(SessionWindows::of(millis(10)));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = SessionWindows::of(millis(10)).grace(seconds(0));
+    /// let visits = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows);
     /// let largest = visits.reduce_with(|largest, n| largest.max(*n), "largest");
     /// assert_eq!(largest.queryable_store_name(), Some("largest"));
     /// ```
@@ -217,12 +219,12 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(seconds(10)))
+    ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_with(add, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -259,11 +261,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(1)))
     ///     .aggregate(|| 0, |_, n, sum| sum + n, |_, one, two| one + two)
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -272,9 +274,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// for (n, time) in [(1i64, 1), (2, 15), (4, 8)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
     /// }
-    /// // The first session had left the store when the third record came.
-    /// let out = [("a@1".to_owned(), 1), ("a@15".to_owned(), 2), ("a@15".to_owned(), 0), ("a@8".to_owned(), 6)];
-    /// assert_eq!(driver.read::<String, i64>("out")?, out);
+    /// // The third record connects the two sessions, which are deleted and merged.
+    /// assert_eq!(driver.read::<String, i64>("out")?.pop(), Some(("a@1".to_owned(), 7)));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]
@@ -292,12 +293,12 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("visits").retention(days(1));
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .aggregate_with(|| 0_i64, |_, n, sum| sum + n, |_, one, two| one + two, kept)
     ///     .to_stream()
     ///     .map(|visit, sum| (visit.key.clone(), sum.unwrap_or(0)))
@@ -328,13 +329,13 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// let merge = |_: &String, one: i64, two: i64| one.checked_add(two).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(seconds(10)))
+    ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_aggregate_with(|| 0, add, merge, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -383,11 +384,11 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let updates = builder.table::<String, i64>("in").to_stream();
     /// updates
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(millis(10)))
+    ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .reduce_opt(|sum, n| n.map(|n| sum + n))
     ///     .to_stream()
     ///     .map(|w, n| (w.window.start, *n))
@@ -411,12 +412,12 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: Option<&i64>| sum.checked_add(*n.unwrap_or(&0)).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, Option<i64>>("in")
     ///     .group_by_key()
-    ///     .windowed_by(SessionWindows::of(seconds(10)))
+    ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_opt_with(add, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))

@@ -36,6 +36,7 @@ pub struct KGroupedStream<K, V> {
     /// The node that takes the late records of the next windowed aggregation.
     pub(super) late: Rc<Cell<Option<GraphId>>>,
 }
+millstream_record::opaque_debug!(KGroupedStream < K, V > { stream });
 impl<K, V> Clone for KGroupedStream<K, V> {
     fn clone(&self) -> Self {
         Self {
@@ -53,7 +54,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().reduce(|a, b| a + b).to_stream().to("sums");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
@@ -71,7 +72,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key_with(Grouped::named("groups")).count().to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
@@ -94,7 +95,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").group_by(|_, word| word.clone()).count().to_stream().to("counts");
     /// assert_eq!(builder.build()?.subtopologies().len(), 2);
     /// # Ok::<(), BuildError>(())
@@ -110,7 +111,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_with(|_, n| n % 2, Grouped::named("parity"))
@@ -142,7 +143,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_group_by_with(|_, text| text.parse::<i64>(), Grouped::named("numbers"))
@@ -181,10 +182,10 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let grouped = builder.stream::<String, i64>("in").group_by_key();
     /// grouped.late("too-late").to("late");
-    /// let _counts = grouped.windowed_by(TimeWindows::of(millis(10))).count();
+    /// let _counts = grouped.windowed_by(TimeWindows::of(millis(10)).grace(seconds(0))).count();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 100)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5)?;
@@ -208,7 +209,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").group_by_key().count().to_stream().to("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "x".to_owned())?;
@@ -226,7 +227,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let counts = builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     /// assert_eq!(counts.queryable_store_name(), Some("counts"));
     /// counts.to_stream().to("out");
@@ -249,7 +250,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().reduce(|most, n| most.max(*n)).to_stream().to("most");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for n in [3i64, 7, 5] {
@@ -269,7 +270,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
@@ -299,7 +300,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// builder.stream::<String, i64>("in").group_by_key().try_reduce_with(add, "sums").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -326,7 +327,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .group_by_key()
@@ -353,7 +354,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
@@ -384,7 +385,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let open = builder
     ///     .stream::<String, i64>("orders")
     ///     .group_by_key()
@@ -410,7 +411,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
@@ -441,7 +442,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, i64>("in")
@@ -620,7 +621,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let updates = builder.table::<String, i64>("in").to_stream();
     /// updates
     ///     .group_by_key()
@@ -651,7 +652,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, Option<i64>>("in")

@@ -43,6 +43,7 @@ pub struct KGroupedTable<K, V> {
     first_topic: Rc<OnceCell<Arc<str>>>,
     deletes_empty: bool,
 }
+millstream_record::opaque_debug!(KGroupedTable < K, V > { name });
 impl<K, V> Clone for KGroupedTable<K, V> {
     fn clone(&self) -> Self {
         Self {
@@ -64,7 +65,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // user -> city, to city -> number of users
     /// builder
     ///     .table::<String, String>("cities")
@@ -95,7 +96,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table
     ///     .group_by_with(|_, n| ("all".to_owned(), *n), Grouped::named("all"))
@@ -125,7 +126,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
     /// let by_number = |k: &String, text: &String| text.parse::<i64>().map(|n| (n, k.clone()));
     /// table.try_group_by_with(by_number, Grouped::named("numbers")).count().to_stream().to("out");
@@ -236,7 +237,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, String>("homes").group_by(|who, city| (city.clone(), who.clone())).count().to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("homes", "ann".to_owned(), Some("Rome".to_owned()))?;
@@ -256,7 +257,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table
     ///     .group_by(|_, n| ("all".to_owned(), *n))
@@ -292,7 +293,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stock = builder.table::<String, i64>("shelves");
     /// stock.group_by(|_, n| ("all".to_owned(), *n)).reduce(|sum, n| sum + n, |sum, n| sum - n).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -317,7 +318,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table
     ///     .group_by(|_, n| ("all".to_owned(), *n))
@@ -352,7 +353,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// let plus = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// let minus = |sum: i64, n: &i64| sum.checked_sub(*n).map(Some).ok_or("too little");
@@ -396,7 +397,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let homes = builder.table::<String, String>("homes");
     /// homes
     ///     .group_by(|who, city| (city.clone(), who.clone()))
@@ -425,7 +426,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table
     ///     .group_by(|_, n| ("all".to_owned(), *n))
@@ -462,7 +463,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// let plus = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// let minus = |_: &String, n: &i64, sum: i64| sum.checked_sub(*n).map(Some).ok_or("too little");

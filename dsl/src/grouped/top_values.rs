@@ -20,7 +20,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();
     /// let usual = cards.top_values(Top::named("usual", 2), |merchant| (*merchant, 1_i64)).queryable();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

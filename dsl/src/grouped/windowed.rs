@@ -21,6 +21,7 @@ pub struct TimeWindowedKStream<K, V> {
     window_kind: TimeWindowKind,
     strategy: EmitStrategy,
 }
+millstream_record::opaque_debug!(TimeWindowedKStream<K, V>);
 impl<K, V> Clone for TimeWindowedKStream<K, V> {
     fn clone(&self) -> Self {
         Self {
@@ -50,11 +51,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .emit(EmitStrategy::OnWindowClose)
     ///     .count()
     ///     .to_stream()
@@ -83,9 +84,9 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let grouped = builder.stream::<String, i64>("in").group_by_key();
-    /// let windows = grouped.windowed_by(TimeWindows::of(millis(10)));
+    /// let windows = grouped.windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)));
     /// windows.late("too-late").to("late");
     /// let _counts = windows.count();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -105,11 +106,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -131,11 +132,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count_with("counts")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -165,11 +166,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .reduce(|sum, n| sum + n)
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -191,11 +192,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .reduce_with(|sum, n| sum + n, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -223,12 +224,12 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_with(add, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -258,11 +259,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .aggregate(|| 100, |_, n, sum| sum + n)
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -288,11 +289,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .aggregate_with(|| 0, |_, n, sum| sum + n, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -325,12 +326,12 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_aggregate_with(|| 0, add, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
@@ -373,11 +374,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let updates = builder.table::<String, i64>("in").to_stream();
     /// updates
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .reduce_opt(|sum, n| n.map(|n| sum + n))
     ///     .to_stream()
     ///     .map(|w, n| (w.window.start, *n))
@@ -401,12 +402,12 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: Option<&i64>| sum.checked_add(*n.unwrap_or(&0)).map(Some).ok_or("too much");
     /// builder
     ///     .stream::<String, Option<i64>>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(seconds(10)))
+    ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_opt_with(add, "sums")
     ///     .to_stream()
     ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))

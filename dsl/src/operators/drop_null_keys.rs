@@ -23,7 +23,7 @@ impl<K: 'static, V: 'static> KStream<Option<K>, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<Option<String>, i64>("in").drop_null_keys().map_values_with_key(|k, _| k.clone()).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", None::<String>, 1i64)?;

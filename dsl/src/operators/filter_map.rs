@@ -13,7 +13,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let owners = builder.stream::<String, Option<String>>("owners");
     /// owners.filter_map(|card, owner| Some((owner.clone()?, card.clone()))).to("cards");
     /// assert!(builder.build().is_ok());
@@ -32,7 +32,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("text").filter_map_values(|text| text.parse::<i64>().ok()).to("numbers");
     /// assert!(builder.build().is_ok());
     /// ```

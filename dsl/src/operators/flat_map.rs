@@ -41,7 +41,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .flat_map(|k, v| [(v.clone(), k.clone()), (k.clone(), v.clone())])
@@ -72,7 +72,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .flat_map_with(|k, n| [(k.clone(), *n), (k.clone(), -n)], "both-signs")
@@ -100,7 +100,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_flat_map(|k, text| Ok::<_, std::num::ParseIntError>([(k.clone(), text.parse::<i64>()?)]))
@@ -124,7 +124,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let parse = |k: &String, text: &String| Ok::<_, std::num::ParseIntError>([(k.clone(), text.parse::<i64>()?)]);
     /// builder.stream::<String, String>("in").try_flat_map_with(parse, "numbers").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

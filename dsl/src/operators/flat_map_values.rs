@@ -45,7 +45,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .flat_map_values(|v| v.split(' ').map(str::to_owned).collect::<Vec<_>>())
@@ -73,7 +73,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").flat_map_values_with(|n| [*n, -n], "both-signs").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
@@ -95,7 +95,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_flat_map_values(|text| Ok::<_, std::num::ParseIntError>([text.parse::<i64>()?]))
@@ -119,7 +119,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_flat_map_values_with(
@@ -147,7 +147,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// stream.flat_map_values_with_key(|key, n| vec![format!("{key}{n}"), format!("{key}{}", n + 1)]).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -170,7 +170,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .flat_map_values_with_key_named(|k, n| [format!("{k}{n}")], "labels")
@@ -199,7 +199,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_flat_map_values_with_key(|_, text| Ok::<_, std::num::ParseIntError>([text.parse::<i64>()?]))
@@ -223,7 +223,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_flat_map_values_with_key_named(

@@ -32,7 +32,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// use std::sync::{Arc, atomic::{AtomicI64, Ordering}};
     /// let sum = Arc::new(AtomicI64::new(0));
     /// let seen = sum.clone();
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").for_each(move |_, n| { seen.fetch_add(*n, Ordering::Relaxed); });
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 40i64)?;
@@ -54,7 +54,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     Arc,
     ///     atomic::{AtomicI64, Ordering},
     /// };
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (sum, total) = (Arc::new(AtomicI64::new(0)), 3);
     /// let adds = sum.clone();
     /// builder
@@ -85,7 +85,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     Arc,
     ///     atomic::{AtomicI64, Ordering},
     /// };
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (sum, total) = (Arc::new(AtomicI64::new(0)), 3);
     /// let adds = sum.clone();
     /// builder
@@ -113,7 +113,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     Arc,
     ///     atomic::{AtomicI64, Ordering},
     /// };
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (sum, total) = (Arc::new(AtomicI64::new(0)), 3);
     /// let adds = sum.clone();
     /// builder.stream::<String, String>("in").try_for_each_with(

@@ -88,7 +88,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let names = builder.global_table::<String, String>("names");
     /// builder
     ///     .stream::<i64, String>("orders")
@@ -117,7 +118,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let rates = builder.global_table::<String, i64>("rates");
     /// builder
     ///     .stream::<String, i64>("amounts")
@@ -159,7 +161,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// # use millstream_dsl::testing::Runner;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let table = builder.global_table::<i64, String>("table");
     /// builder
     ///     .stream::<String, String>("in")
@@ -208,7 +211,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let names = builder.global_table::<i64, String>("names");
     /// builder
     ///     .stream::<String, String>("in")
@@ -239,7 +243,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let names = builder.global_table::<String, String>("names");
     /// builder
     ///     .stream::<String, i64>("in")
@@ -280,7 +285,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let table = builder.global_table::<String, i64>("table");
     /// builder
     ///     .stream::<String, String>("in")
@@ -322,7 +328,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let banks = builder.global_table::<i64, String>("banks");
     /// let transfers = builder.stream::<i64, i64>("transfers");
     /// transfers.join_many_global(&banks, |from, to| [*from, *to], |_, banks| format!("{banks:?}")).to("out");

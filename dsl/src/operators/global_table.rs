@@ -19,7 +19,8 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// let cities = builder.global_table::<String, String>("cities");
     /// builder
     ///     .stream::<i64, String>("visits")
@@ -43,7 +44,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table_with::<String, f64>("rates", Materialized::named("rates").in_memory());
     /// assert_eq!(rates.queryable_store_name(), Some("rates"));
     /// ```

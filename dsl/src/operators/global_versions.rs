@@ -46,7 +46,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let limits = builder.versioned_global_table::<String, i64>("limits", seconds(5));
     /// let payments = builder.stream::<String, i64>("payments");
     /// payments.join_global(&limits, |_, _| "card".to_owned(), |_, limit| *limit).to("out");
@@ -72,7 +72,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let limits = builder.versioned_global_table_with::<String, i64>("in", seconds(5), Materialized::named("limits"));
     /// assert_eq!(limits.queryable_store_name(), Some("limits"));
     /// ```

@@ -76,12 +76,13 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("in"), builder.stream::<String, i64>("other"));
     /// let mut joined = StreamJoined::new();
     /// let (late_left, late_right) = joined.late("too-late", &left, &right);
     /// late_left.merge(&late_right).to("late");
-    /// left.try_join_stream_with(&right, |_, l, r| Ok::<_, BoxError>(l + r), JoinWindows::of(millis(10)), joined).to("out");
+    /// let windows = JoinWindows::of(millis(10)).grace(seconds(0));
+    /// left.try_join_stream_with(&right, |_, l, r| Ok::<_, BoxError>(l + r), windows, joined).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 100)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5)?;

@@ -31,7 +31,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").map(|k, v| (v.clone(), k.clone())).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "x y".to_owned())?;
@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_with(|k, n| (n.to_string(), k.clone()), "swap").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
@@ -74,7 +74,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_map(|k, text| Ok::<_, std::num::ParseIntError>((k.clone(), text.parse::<i64>()?)))
@@ -98,7 +98,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_map_with(

@@ -80,7 +80,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let left = builder.stream::<String, i64>("left");
     /// left.merge(&builder.stream("right")).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -99,7 +99,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let more = builder.stream::<String, i64>("more");
     /// builder.stream::<String, i64>("in").merge_with(&more, "all").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

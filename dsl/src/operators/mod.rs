@@ -1,13 +1,21 @@
 //! Stream and table operators.
+
+// rustdoc lists methods in the order of their modules, so the everyday operators come first.
+mod filter;
+mod filter_map;
+mod flat_map;
+mod flat_map_values;
+mod map;
+mod map_values;
+mod select_key;
+mod to;
+mod to_stream;
+
 mod asynchronous;
 mod carried;
 mod closed_windows;
 mod deduplicate;
 mod drop_null_keys;
-mod filter;
-mod filter_map;
-mod flat_map;
-mod flat_map_values;
 pub(crate) mod fold;
 mod for_each;
 mod foreign_join;
@@ -19,8 +27,6 @@ mod join_many;
 mod key_pair;
 mod keyed;
 pub(crate) mod late;
-mod map;
-mod map_values;
 mod merge;
 mod number;
 mod peek;
@@ -33,7 +39,6 @@ mod requests;
 mod returns;
 pub(crate) mod rolling;
 mod row_join;
-mod select_key;
 mod sequence;
 pub(crate) mod session_aggregate;
 pub(crate) mod sliding_aggregate;
@@ -53,8 +58,6 @@ mod table_join;
 mod table_map_values;
 mod table_source;
 mod table_transform_values;
-mod to;
-mod to_stream;
 mod top_n;
 pub(crate) mod top_values;
 mod updated;

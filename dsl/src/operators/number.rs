@@ -14,7 +14,7 @@ pub trait Numeric: sealed::Sealed + 'static {
 }
 
 pub(super) mod sealed {
-    #[derive(Clone, Copy)]
+    #[derive(Clone, Copy, Debug)]
     pub enum Number {
         Int(i64),
         Float(f64),

@@ -15,7 +15,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").peek(|k, v| println!("{k}={v}")).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "x y".to_owned())?;
@@ -37,7 +37,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     Arc,
     ///     atomic::{AtomicI64, Ordering},
     /// };
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (sum, total) = (Arc::new(AtomicI64::new(0)), 3);
     /// let adds = sum.clone();
     /// builder
@@ -75,7 +75,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     Arc,
     ///     atomic::{AtomicI64, Ordering},
     /// };
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (sum, total) = (Arc::new(AtomicI64::new(0)), 3);
     /// let adds = sum.clone();
     /// builder
@@ -109,7 +109,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     Arc,
     ///     atomic::{AtomicI64, Ordering},
     /// };
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (sum, total) = (Arc::new(AtomicI64::new(0)), 3);
     /// let adds = sum.clone();
     /// builder

@@ -24,7 +24,7 @@ type Target = Arc<Mutex<dyn Write + Send>>;
 /// use millstream::dsl::operators::Printed;
 /// use std::io::Write;
 /// let path = std::env::temp_dir().join(format!("printed-{}", std::process::id()));
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let shown = Printed::by(|k: &String, n: &i64| format!("{k} has {n}")).label("numbers").to_file(&path)?;
 /// builder.stream("in").print_with(shown);
 /// TopologyTestDriver::new(&builder.build()?)?.pipe("in", "a".to_owned(), 1i64)?;
@@ -32,12 +32,14 @@ type Target = Arc<Mutex<dyn Write + Send>>;
 /// std::fs::remove_file(path)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Printed<K, V> {
     text: Text<K, V>,
     label: Option<Arc<str>>,
     target: Option<Target>,
     name: Named,
 }
+millstream_record::opaque_debug!(Printed<K, V> { name, label });
 impl<K: Debug + 'static, V: Debug + 'static> Printed<K, V> {
     /// Prints keys and values to standard output in `Debug` format.
     ///
@@ -45,7 +47,7 @@ impl<K: Debug + 'static, V: Debug + 'static> Printed<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// use std::io::BufRead;
     /// let numbers = builder.stream::<String, i64>("in");
     /// let (reader, writer) = std::io::pipe()?;
@@ -69,7 +71,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// use std::io::BufRead;
     /// let numbers = builder.stream::<String, i64>("in");
     /// let (reader, writer) = std::io::pipe()?;
@@ -97,7 +99,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// use std::io::BufRead;
     /// let numbers = builder.stream::<String, i64>("in");
     /// let (reader, writer) = std::io::pipe()?;
@@ -122,7 +124,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// let path = std::env::temp_dir().join(format!("printed-to-file-{}", std::process::id()));
     /// numbers.print_with(Printed::debug().label("numbers").to_file(&path)?);
@@ -147,7 +149,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// use std::io::BufRead;
     /// let numbers = builder.stream::<String, i64>("in");
     /// let (reader, writer) = std::io::pipe()?; // or a socket, a compressor, ...
@@ -171,7 +173,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// numbers.print_with(Printed::debug().named("show"));
     /// assert!(builder.build()?.describe().contains("Processor: show (stores: [])"));
@@ -220,7 +222,7 @@ impl<K: Debug + 'static, V: Debug + 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").print("numbers");
     /// let topology = builder.build()?;
     /// assert!(topology.describe().contains("Processor: KSTREAM-PRINTER-0000000001 (stores: [])"));
@@ -240,7 +242,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let path = std::env::temp_dir().join(format!("print-with-{}", std::process::id()));
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .print_with(Printed::debug().label("numbers").to_file(&path)?);

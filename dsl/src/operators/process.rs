@@ -9,22 +9,22 @@ use crate::{
     window::whole_millis,
 };
 
-type AddStore = Box<dyn AnyStore>;
+type AddStore = std::rc::Rc<dyn AnyStore>;
 
 /// A store with its key and value types erased. This is a trait because a closure cannot have `#[track_caller]`, which
 /// build errors need to name the user's source line.
 pub(crate) trait AnyStore {
     #[track_caller]
-    fn resolve_boxed(self: Box<Self>, builder: &mut Builder) -> StoreBuilder;
+    fn resolve_copy(&self, builder: &mut Builder) -> StoreBuilder;
 }
 impl<K: 'static, V: 'static> AnyStore for Store<K, V> {
-    fn resolve_boxed(self: Box<Self>, builder: &mut Builder) -> StoreBuilder {
-        (*self).resolve(builder)
+    fn resolve_copy(&self, builder: &mut Builder) -> StoreBuilder {
+        self.clone().resolve(builder)
     }
 }
 
 /// Name and stores of a processor.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Processing {
     pub(crate) name: Named,
     pub(crate) stores: Vec<Arc<str>>,
@@ -33,13 +33,14 @@ pub struct Processing {
     timers: Option<Arc<str>>,
     hold: Option<Duration>,
 }
+millstream_record::opaque_debug!(Processing { name, stores });
 impl Processing {
     /// Creates options with a generated name and no stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Pass;
     /// impl FixedKeyProcessor<String, i64, i64> for Pass {
@@ -65,7 +66,7 @@ impl Processing {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -95,7 +96,7 @@ impl Processing {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -130,7 +131,7 @@ impl Processing {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -162,7 +163,7 @@ impl Processing {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -190,7 +191,7 @@ impl Processing {
     #[must_use]
     pub fn with_store<K: 'static, V: 'static>(mut self, store: Store<K, V>) -> Self {
         self.stores.push(store.name().clone());
-        self.added.push(Box::new(store));
+        self.added.push(std::rc::Rc::new(store));
         self
     }
     /// Gives the processor [durable timers](crate::processor::ProcessorContext::set_timer), kept in a store of this name. They
@@ -239,7 +240,7 @@ impl Processing {
         }
         let mut added = self.resolved;
         for store in self.added {
-            added.push(store.resolve_boxed(builder));
+            added.push(store.resolve_copy(builder));
         }
         (self.stores, added)
     }
@@ -264,7 +265,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///         Ok(())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").process(|| Twice).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
@@ -286,7 +287,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Count;
     /// impl Processor<String, i64, String, i64> for Count {
     ///     fn process(

@@ -460,7 +460,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition().to("out");
     /// assert_eq!(builder.build()?.subtopologies().len(), 2);
     /// # Ok::<(), BuildError>(())
@@ -475,7 +475,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// stream.repartition_with(Repartitioned::named("by-key").partitions(8)).to("out");
     /// let topology = builder.build()?;

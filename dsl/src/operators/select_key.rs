@@ -31,7 +31,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").select_key(|_, v| v.clone()).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "x y".to_owned())?;
@@ -50,7 +50,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").select_key_with(|_, text| text.to_uppercase(), "by-text").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "x".to_owned())?;
@@ -72,7 +72,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").try_select_key(|_, text| text.parse::<i64>()).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), "7".to_owned())?;
@@ -93,7 +93,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, String>("in")
     ///     .try_select_key_with(|_, text| text.parse::<i64>(), "by-number")

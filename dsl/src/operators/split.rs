@@ -44,6 +44,7 @@ pub struct Branches<K, V> {
     node: GraphId,
     rules: Rc<RefCell<Rules<K, V>>>,
 }
+millstream_record::opaque_debug!(Branches < K, V > { name });
 
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Splits the stream into branches.
@@ -51,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split();
     /// branches.branch(|_, n| *n < 0).to("negative");
     /// branches.default_branch().to("rest");
@@ -73,7 +74,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split_with("route-");
     /// assert_eq!(branches.branch_with(|_, n| *n < 0, "negative").name(), "route-negative");
     /// assert_eq!(branches.branch(|_, n| *n == 0).name(), "route-2");
@@ -131,7 +132,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split();
     /// branches.branch(|_, n| *n < 0).to("negative");
     /// branches.branch(|_, n| *n > 9).to("large");
@@ -152,7 +153,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split_with(Named::new("sign-"));
     /// branches.branch_with(|_, n| *n < 0, "negative").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -174,7 +175,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, String>("in").split();
     /// branches.try_branch(|_, text| text.parse::<i64>().map(|n| n < 0)).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -195,7 +196,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, String>("in").split_with(Named::new("sign-"));
     /// branches.try_branch_with(|_, text| text.parse::<i64>().map(|n| n < 0), "negative").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -220,7 +221,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split();
     /// branches.branch(|_, n| *n < 0).to("negative");
     /// branches.default_branch().to("rest");
@@ -240,7 +241,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split_with(Named::new("sign-"));
     /// branches.branch(|_, n| *n < 0).to("negative");
     /// branches.default_branch_with("positive").to("out");

@@ -69,11 +69,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, String>("clicks");
+    /// let windows = JoinWindows::of(seconds(10)).grace(seconds(0));
     /// builder
     ///     .stream::<String, String>("views")
-    ///     .join_stream(&clicks, |view, click| format!("{view}>{click}"), JoinWindows::of(seconds(10)))
+    ///     .join_stream(&clicks, |view, click| format!("{view}>{click}"), windows)
     ///     .to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("views", "k".to_owned(), "v".to_owned(), 1_000)?;
@@ -102,7 +103,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let other = builder.stream::<String, i64>("other");
     /// let divide = |_: &String, a: &i64, b: &i64| a.checked_div(*b).ok_or("division by zero");
     /// builder
@@ -110,7 +111,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     .try_join_stream_with(
     ///         &other,
     ///         divide,
-    ///         JoinWindows::of(seconds(1)),
+    ///         JoinWindows::of(seconds(1)).grace(seconds(0)),
     ///         StreamJoined::named("ratio"),
     ///     )
     ///     .to("out");
@@ -140,11 +141,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, String>("clicks");
+    /// let windows = JoinWindows::of(seconds(10)).grace(seconds(0));
     /// builder
     ///     .stream::<String, String>("views")
-    ///     .left_join_stream(&clicks, |view, click| format!("{view}>{click:?}"), JoinWindows::of(seconds(10)))
+    ///     .left_join_stream(&clicks, |view, click| format!("{view}>{click:?}"), windows)
     ///     .to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let views = driver.input::<String, String>("views", StringSerde, StringSerde)?;
@@ -172,7 +174,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let other = builder.stream::<String, i64>("other");
     /// let divide =
     ///     |_: &String, a: &i64, b: Option<&i64>| a.checked_div(*b.unwrap_or(&1)).ok_or("division by zero");
@@ -181,7 +183,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     .try_left_join_stream_with(
     ///         &other,
     ///         divide,
-    ///         JoinWindows::of(seconds(1)),
+    ///         JoinWindows::of(seconds(1)).grace(seconds(0)),
     ///         StreamJoined::named("ratio"),
     ///     )
     ///     .to("out");
@@ -211,11 +213,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, String>("clicks");
+    /// let windows = JoinWindows::of(seconds(10)).grace(seconds(0));
     /// builder
     ///     .stream::<String, String>("views")
-    ///     .outer_join_stream(&clicks, |view, click| format!("{view:?}>{click:?}"), JoinWindows::of(seconds(10)))
+    ///     .outer_join_stream(&clicks, |view, click| format!("{view:?}>{click:?}"), windows)
     ///     .to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let views = driver.input::<String, String>("views", StringSerde, StringSerde)?;
@@ -243,7 +246,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let other = builder.stream::<String, i64>("other");
     /// let sum = |_: &String, a: Option<&i64>, b: Option<&i64>| {
     ///     a.unwrap_or(&0).checked_add(*b.unwrap_or(&0)).ok_or("too much")
@@ -253,7 +256,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///     .try_outer_join_stream_with(
     ///         &other,
     ///         sum,
-    ///         JoinWindows::of(millis(10)),
+    ///         JoinWindows::of(millis(10)).grace(seconds(0)),
     ///         StreamJoined::named("sum"),
     ///     )
     ///     .to("out");

@@ -30,7 +30,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// builder.stream::<String, i64>("in").join(&names, |n, name| format!("{name}:{n}")).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -54,7 +54,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// builder
     ///     .stream::<String, i64>("in")
@@ -89,7 +89,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// let add = |_: &String, n: &i64, text: &String| text.parse::<i64>().map(|other| n + other);
     /// builder.stream::<String, i64>("in").try_join_with(&names, add, Joined::new()).to("out");
@@ -114,7 +114,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// builder
     ///     .stream::<String, i64>("in")
@@ -140,7 +140,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// builder
     ///     .stream::<String, i64>("in")
@@ -178,7 +178,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// let add = |_: &String, n: &i64, text: Option<&String>| {
     ///     text.map_or(Ok(0), |t| t.parse::<i64>()).map(|other| n + other)

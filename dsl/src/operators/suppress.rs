@@ -297,11 +297,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder
     ///     .stream::<String, i64>("in")
     ///     .group_by_key()
-    ///     .windowed_by(TimeWindows::of(millis(10)))
+    ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .count()
     ///     .suppress(Suppressed::until_window_closes(BufferConfig::unbounded()))
     ///     .to_stream()
@@ -320,7 +320,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```compile_fail,E0308
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let table = StreamsBuilder::new().table::<String, i64>("in");
+    /// let table = StreamsBuilder::exact().table::<String, i64>("in");
     /// table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()));
     /// ```
     ///
@@ -329,8 +329,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```compile_fail,E0308
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let stream = StreamsBuilder::new().stream::<String, i64>("in");
-    /// let counts = stream.group_by_key().windowed_by(TimeWindows::of(millis(10))).count();
+    /// let stream = StreamsBuilder::exact().stream::<String, i64>("in");
+    /// let counts = stream.group_by_key().windowed_by(TimeWindows::of(millis(10)).grace(seconds(0))).count();
     /// counts.suppress(Suppressed::until_window_closes(BufferConfig::max_records(10)));
     /// ```
     #[must_use]

@@ -92,7 +92,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").filter(|_, n| *n > 1).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(2i64))?;
@@ -110,7 +110,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table.filter_with(|_, n| *n > 0, "positive").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -134,7 +134,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").filter_not(|_, n| *n < 2).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(2i64))?;
@@ -153,7 +153,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table.filter_not_with(|_, n| *n > 0, "not-positive").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -177,7 +177,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
     /// let positive = |_: &String, text: &String| text.parse::<i64>().map(|n| n > 0);
     /// table.try_filter_with(positive, None).to_stream().to("out");

@@ -283,7 +283,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
     /// let cities = builder.table::<String, String>("cities");
     /// names.join(&cities, |name, city| format!("{name} of {city}")).to_stream().to("out");
@@ -311,7 +311,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let one = builder.table::<String, i64>("one");
     /// let two = builder.table::<String, i64>("two");
     /// one.join_with(&two, |a, b| a + b, "sums").to_stream().to("out");
@@ -341,7 +341,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let sum = |a: &i64, b: &i64| a.checked_add(*b).map(Some).ok_or("too much");
     /// let one = builder.table::<String, i64>("one");
     /// let two = builder.table::<String, i64>("two");
@@ -371,7 +371,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.table::<String, String>("left"), builder.table::<String, String>("right"));
     /// left.left_join(&right, |l, r| format!("{l}+{r:?}")).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -395,7 +395,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let one = builder.table::<String, i64>("one");
     /// let two = builder.table::<String, i64>("two");
     /// one.left_join_with(&two, |a, b| a + b.unwrap_or(&0), "sums").to_stream().to("out");
@@ -424,7 +424,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let sum = |a: &i64, b: Option<&i64>| a.checked_add(*b.unwrap_or(&0)).map(Some).ok_or("too much");
     /// let one = builder.table::<String, i64>("one");
     /// let two = builder.table::<String, i64>("two");
@@ -452,7 +452,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.table::<String, String>("left"), builder.table::<String, String>("right"));
     /// left.outer_join(&right, |l, r| format!("{l:?}+{r:?}")).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -476,7 +476,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let one = builder.table::<String, i64>("one");
     /// let two = builder.table::<String, i64>("two");
     /// one.outer_join_with(&two, |a, b| a.unwrap_or(&0) + b.unwrap_or(&0), "sums").to_stream().to("out");
@@ -505,7 +505,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let sum = |a: Option<&i64>, b: Option<&i64>| {
     ///     a.unwrap_or(&0)
     ///         .checked_add(*b.unwrap_or(&0))

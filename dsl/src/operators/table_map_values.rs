@@ -134,7 +134,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").map_values(|n| n * 10).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(2i64))?;
@@ -152,7 +152,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").map_values_with_key(|key, n| format!("{key}{n}")).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(2i64))?;
@@ -169,7 +169,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").map_values_opt(|_, n| n.checked_sub(5).filter(|n| *n > 0)).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(7i64))?;
@@ -190,7 +190,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// table.map_values_opt_with(|_, n| (*n > 0).then_some(n * 2), "doubled").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -213,7 +213,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
     /// table.try_map_values_with(|_, text| text.parse::<i64>().map(Some), None).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

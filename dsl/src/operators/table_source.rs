@@ -211,7 +211,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let profiles = builder.table::<String, String>("profiles");
     /// builder
     ///     .stream::<String, i64>("visits")
@@ -236,7 +236,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table_with::<String, i64>("in", "latest");
     /// assert_eq!(table.queryable_store_name(), Some("latest"));
     /// table.to_stream().to("out");
@@ -330,7 +330,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.stream::<String, i64>("in").to_table_with("latest");
     /// assert_eq!(table.queryable_store_name(), Some("latest"));
     /// table.filter(|_, n| *n > 1).to_stream().to("out");
@@ -350,7 +350,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.stream::<String, i64>("in").to_table_with("latest");
     /// assert_eq!(table.queryable_store_name(), Some("latest"));
     /// table.to_stream().to("out");
@@ -423,7 +423,7 @@ impl<K: 'static, V: 'static> KStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, Option<i64>>("in").to_table_opt().filter(|_, n| *n > 1).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(2i64))?;
@@ -441,7 +441,7 @@ impl<K: 'static, V: 'static> KStream<K, Option<V>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.stream::<String, Option<i64>>("in").to_table_opt_with("latest");
     /// table.to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

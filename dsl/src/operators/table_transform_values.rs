@@ -133,7 +133,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ///         Ok(value.map(|text| format!("{text}#{n}")))
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let changes = Processing::new().with_store(Store::<String, i64>::key_value("changes"));
     /// builder
     ///     .table::<String, String>("in")
@@ -174,7 +174,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ///         Ok(value.map(|text| format!("{key}: {text}!")))
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
     /// let loud = table.transform_values_with(
     ///     || Shout,

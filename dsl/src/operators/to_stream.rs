@@ -1,4 +1,4 @@
-//! The updates of a table as a stream: `to_stream`.
+//! The updates of a table as a stream: `updates` and `to_stream`.
 use std::sync::Arc;
 
 use crate::{
@@ -26,12 +26,39 @@ impl<K, V: Clone + 'static> TableReceiver<K, V> for ToStream<K, V> {
 }
 
 impl<K: 'static, V: Clone + 'static> KTable<K, V> {
-    /// Converts the table to a stream of its updates. `None` is a tombstone: the row was deleted.
+    /// Returns the new value of each inserted or updated row as a stream. **Deletions are left out**, so use
+    /// [`to_stream`](Self::to_stream) to write a topic that is read as a table.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// let prices = builder.table(Consumed::topic("prices").with(StringSerde, json::<Vec<i64>>()));
+    /// prices.updates().to("new-prices"); // with the serdes of the table
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// let input = driver.input("prices", StringSerde, OptionSerde::new(json::<Vec<i64>>()))?;
+    /// for row in [Some(vec![1]), None, Some(vec![2])] {
+    ///     input.pipe("tea", row)?;
+    /// }
+    /// assert_eq!(driver.output("new-prices", StringSerde, StringSerde)?.read_values()?, ["[1]", "[2]"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn updates(&self) -> KStream<K, V> {
+        KStream {
+            value_serde: self.value_serde.clone(),
+            ..self.to_stream().filter_map_values(Option::clone)
+        }
+    }
+
+    /// Converts the table to a stream of its updates. `None` is a tombstone: the row was deleted.
+    /// [`updates`](Self::updates) leaves those out, and so needs no `Option`.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), Some(1i64))?;
@@ -50,7 +77,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
     /// let updates = table.to_stream_with("updates");
     /// assert_eq!(updates.name(), "updates");

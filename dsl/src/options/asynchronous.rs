@@ -92,7 +92,7 @@ impl CallError {
 #[error("{0}")]
 struct Permanent(Arc<dyn Error + Send + Sync>);
 
-pub(crate) type Fallback<K, V, W> = Box<dyn Fn(&K, &V, &CallError) -> W + Send + Sync>;
+pub(crate) type Fallback<K, V, W> = Arc<dyn Fn(&K, &V, &CallError) -> W + Send + Sync>;
 
 /// The name, limits and error policy of an async operator whose calls return `W`.
 ///
@@ -119,11 +119,13 @@ pub(crate) type Fallback<K, V, W> = Box<dyn Fn(&K, &V, &CallError) -> W + Send +
 /// The simulator draws each call's latency from the seed, and loses some responses while retries are left. Its futures
 /// must use no real I/O or timers.
 #[must_use]
+#[derive(Clone)]
 pub struct Async<K, V, W> {
     pub(crate) settings: Settings,
     pub(crate) serdes: Option<(SharedSerde<K>, SharedSerde<V>)>,
     pub(crate) fallback: Option<Fallback<K, V, W>>,
 }
+millstream_record::opaque_debug!(Async<K, V, W>);
 
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -263,7 +265,7 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
     /// Supplies the result for a record whose last attempt has failed. Without a fallback, the error goes to the
     /// processing handler, which drops the record or stops the task.
     pub fn or_else(mut self, fallback: impl Fn(&K, &V, &CallError) -> W + Send + Sync + 'static) -> Self {
-        self.fallback = Some(Box::new(fallback));
+        self.fallback = Some(Arc::new(fallback));
         self
     }
 }

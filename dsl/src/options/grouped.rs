@@ -10,6 +10,7 @@ pub struct Grouped<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
 }
+millstream_record::opaque_debug!(Grouped < K, V > { name });
 impl<K, V> Default for Grouped<K, V> {
     fn default() -> Self {
         Self {
@@ -34,7 +35,7 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let grouped = Grouped::<String, i64>::new().with(StringSerde, I64Serde);
     /// builder.stream("in").group_by_key_with(grouped).count().to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -52,7 +53,7 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.select_key(|_, n| *n).group_by_key_with(Grouped::named("by-amount")).count();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

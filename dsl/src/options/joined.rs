@@ -12,6 +12,7 @@ use crate::{
 };
 
 /// Options of a stream-table join. Kafka Streams: `Joined`.
+#[derive(Clone)]
 pub struct Joined<K, V> {
     pub(crate) name: Named,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -20,6 +21,7 @@ pub struct Joined<K, V> {
     pub(crate) grace_ms: Option<i64>,
     pub(crate) own_updates: Option<OwnUpdates>,
 }
+millstream_record::opaque_debug!(Joined < K, V > { name });
 impl<K, V> Default for Joined<K, V> {
     fn default() -> Self {
         Self {
@@ -37,7 +39,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table::<String, i64>("prices");
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.join_with(&prices, |_, n, price| n * price, Joined::new()).to("out");
@@ -56,7 +58,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table::<String, i64>("prices");
     /// let orders = builder.stream::<String, i64>("in");
     /// let tea = orders.select_key(|_, _| "tea".to_owned());
@@ -82,7 +84,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table_with("prices", Materialized::<String, i64>::named("prices").versioned(hours(1)));
     /// builder
     ///     .stream::<String, i64>("orders")
@@ -144,20 +146,22 @@ impl<K: 'static, V: 'static> From<&str> for Joined<K, V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
 /// let options = StreamJoined::named("sums")
 ///     .store_named("kept")
 ///     .with(StringSerde, I64Serde, I64Serde)
 ///     .in_memory()
 ///     .topic_config("segment.bytes", "1000000");
-/// left.try_join_stream_with(&right, |_, l, r| Ok::<_, BoxError>(l + r), JoinWindows::of(seconds(5)), options).to("out");
+/// let windows = JoinWindows::of(seconds(5)).grace(seconds(0));
+/// left.try_join_stream_with(&right, |_, l, r| Ok::<_, BoxError>(l + r), windows, options).to("out");
 /// let topology = builder.build()?;
 /// let stores = &topology.subtopologies()[0].stores;
 /// let names: Vec<&str> = stores.iter().map(|store| &*store.spec.name).collect();
 /// assert_eq!(names, ["kept-this-join-store", "kept-other-join-store"]);
 /// # Ok::<(), BuildError>(())
 /// ```
+#[derive(Clone)]
 pub struct StreamJoined<K, V1, V2> {
     pub(crate) name: Named,
     pub(crate) store_name: Option<Arc<str>>,
@@ -171,6 +175,7 @@ pub struct StreamJoined<K, V1, V2> {
     /// The graph nodes that receive records which arrive too late for the join, as (left stream, right stream).
     pub(crate) late: Option<(crate::topology::GraphId, crate::topology::GraphId)>,
 }
+millstream_record::opaque_debug!(StreamJoined < K, V1, V2 > { name });
 impl<K, V1, V2> Default for StreamJoined<K, V1, V2> {
     fn default() -> Self {
         Self {
@@ -192,10 +197,11 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
     /// let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
-    /// left.try_join_stream_with(&right, sum, JoinWindows::of(seconds(5)), StreamJoined::new().in_memory()).to("out");
+    /// let windows = JoinWindows::of(seconds(5)).grace(seconds(0));
+    /// left.try_join_stream_with(&right, sum, windows, StreamJoined::new().in_memory()).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("left", StringSerde, I64Serde)?.pipe("a", 1)?;
     /// driver.input("right", StringSerde, I64Serde)?.pipe("a", 2)?;
@@ -210,10 +216,11 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
     /// let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
-    /// left.try_join_stream_with(&right, sum, JoinWindows::of(seconds(5)), StreamJoined::named("sums")).to("out");
+    /// let windows = JoinWindows::of(seconds(5)).grace(seconds(0));
+    /// left.try_join_stream_with(&right, sum, windows, StreamJoined::named("sums")).to("out");
     /// assert!(builder.build()?.describe().contains("Processor: sums-this-join (stores: ["));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -230,11 +237,11 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
     /// let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
     /// let options = StreamJoined::new().store_named("kept");
-    /// left.try_join_stream_with(&right, sum, JoinWindows::of(seconds(5)), options).to("out");
+    /// left.try_join_stream_with(&right, sum, JoinWindows::of(seconds(5)).grace(seconds(0)), options).to("out");
     /// let text = builder.build()?.describe();
     /// assert!(text.contains("(stores: [kept-this-join-store])"));
     /// assert!(text.contains("(stores: [kept-other-join-store])"));
@@ -251,12 +258,12 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let left = builder.stream::<String, i64>("left").map_values(|n| vec![*n]); // no serde is known for lists
     /// let right = builder.stream::<String, i64>("right");
     /// let append = |_: &String, l: &Vec<i64>, r: &i64| Ok::<_, BoxError>(l.iter().sum::<i64>() + r);
     /// let options = StreamJoined::new().with(StringSerde, json(), I64Serde);
-    /// left.try_join_stream_with(&right, append, JoinWindows::of(seconds(5)), options).to("out");
+    /// left.try_join_stream_with(&right, append, JoinWindows::of(seconds(5)).grace(seconds(0)), options).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("left", StringSerde, I64Serde)?.pipe("a", 1)?;
     /// driver.input("right", StringSerde, I64Serde)?.pipe("a", 2)?;
@@ -281,7 +288,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
 }
 store_options!(
     StreamJoined<K, V1, V2>,
-    r#"left.try_join_stream_with(&right, sum, JoinWindows::of(seconds(5)), StreamJoined::new()"#,
+    r#"left.try_join_stream_with(&right, sum, JoinWindows::of(seconds(5)).grace(seconds(0)), StreamJoined::new()"#,
     ");"
 );
 impl<K: 'static, V1: 'static, V2: 'static> From<&str> for StreamJoined<K, V1, V2> {

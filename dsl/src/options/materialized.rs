@@ -33,6 +33,7 @@ use crate::{
 /// let totals = Materialized::<String, i64>::named("totals").caching(false).topic_config("segment.bytes", "1048576");
 /// let _ = totals;
 /// ```
+#[derive(Clone)]
 pub struct Materialized<K, V> {
     pub(crate) name: Option<Arc<str>>,
     pub(crate) operator: Named,
@@ -53,6 +54,7 @@ pub struct Materialized<K, V> {
     /// (history retention, segment interval) in milliseconds. `None` if the table is not versioned.
     history_ms: Option<(i64, i64)>,
 }
+millstream_record::opaque_debug!(Materialized < K, V > { name });
 impl<K, V> Default for Materialized<K, V> {
     fn default() -> Self {
         Self {
@@ -78,7 +80,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let few = Materialized::<String, i64>::new().in_memory();
     /// let table = builder.stream::<String, i64>("in").group_by_key().count_with(few);
     /// assert_eq!(table.queryable_store_name(), None);
@@ -93,7 +95,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with(Materialized::named("totals"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -114,7 +116,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let totals = Materialized::named("totals").operator("count-orders");
     /// builder.stream::<String, i64>("in").group_by_key().count_with(totals);
     /// assert!(builder.build()?.describe().contains("Processor: count-orders (stores: [totals])"));
@@ -132,7 +134,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
     /// let long = table.filter_with(
     ///     |_, text| text.len() > 3,
@@ -155,7 +157,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows").ttl(seconds(1))).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
@@ -230,7 +232,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// builder.stream::<String, i64>("in").group_by_key().count_with(Materialized::named("recent").lru(2));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -255,7 +258,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let every_step = Materialized::named("counts").caching(false);
     /// builder.stream::<String, i64>("in").group_by_key().count_with(every_step).to_stream().to("out");
     /// assert!(!builder.build()?.subtopologies()[0].stores[0].spec.caching);
@@ -280,7 +283,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table_with("prices", Materialized::<String, i64>::named("prices").versioned(hours(1)));
     /// builder.stream::<String, i64>("orders").join(&prices, |n, price| n * price).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -304,7 +307,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let prices = Materialized::<String, i64>::named("prices").versioned(hours(1)).segments(minutes(10));
     /// builder.table_with("in", prices);
     /// let spec = builder.build()?.subtopologies()[0].stores[0].spec.clone();
@@ -324,9 +327,10 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("counts").retention(hours(1));
-    /// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(seconds(10))).count_with(kept);
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
+    /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with(kept);
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// for time in [5_000, 1_800_000] {

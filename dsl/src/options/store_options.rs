@@ -12,7 +12,7 @@ macro_rules! store_options {
             ///
             /// ```
             /// # use millstream_dsl::prelude::*;
-            /// # let builder = StreamsBuilder::new();
+            /// # let builder = StreamsBuilder::exact();
             /// # let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
             /// # let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
             #[doc = concat!($before, ".in_memory()", $after)]
@@ -34,7 +34,7 @@ macro_rules! store_options {
             /// # use millstream_dsl::prelude::*;
             /// use millstream_state::StoreBackend;
             /// let in_memory = TopologyConfig { default_backend: StoreBackend::InMemory, ..TopologyConfig::default() };
-            /// let builder = StreamsBuilder::with_config(in_memory);
+            /// let builder = StreamsBuilder::exact_with_config(in_memory);
             /// # let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
             /// # let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
             #[doc = concat!($before, ".persistent()", $after)]
@@ -51,7 +51,8 @@ macro_rules! store_options {
             ///
             /// ```
             /// # use millstream_dsl::prelude::*;
-            /// # let builder = StreamsBuilder::new();
+            /// # let builder = StreamsBuilder::exact();
+            /// builder.accept(Risk::LostState);
             /// # let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
             /// # let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
             #[doc = concat!($before, ".logging(false)", $after)]
@@ -68,7 +69,7 @@ macro_rules! store_options {
             ///
             /// ```
             /// # use millstream_dsl::prelude::*;
-            /// # let builder = StreamsBuilder::new();
+            /// # let builder = StreamsBuilder::exact();
             /// # let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
             /// # let sum = |_: &String, l: &i64, r: &i64| Ok::<_, BoxError>(l + r);
             #[doc = concat!($before, r#".topic_config("segment.bytes", "1000000")"#, $after)]

@@ -55,8 +55,8 @@ impl BufferConfig<Strict> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// let counts = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
     /// let last = Suppressed::until_window_closes(BufferConfig::unbounded());
     /// counts.suppress(last).to_stream().map(|key, n| (key.key.clone(), *n)).to("out");
@@ -78,7 +78,7 @@ impl BufferConfig<Eager> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let two = Suppressed::until_time_limit(hours(1), BufferConfig::max_records(2));
     /// builder.table::<String, i64>("in").suppress(two).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -99,7 +99,7 @@ impl BufferConfig<Eager> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let small = Suppressed::until_time_limit(hours(1), BufferConfig::max_bytes(60));
     /// builder.table::<String, i64>("in").suppress(small).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -141,7 +141,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // Nothing is emitted early, so the task stops when the buffer exceeds its limit.
     /// let planned = BufferConfig::unbounded().with_max_records(1);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), planned));
@@ -162,7 +162,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let planned = BufferConfig::unbounded().with_max_bytes(60);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), planned));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -182,7 +182,8 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// let usual = BufferConfig::max_records(1).logging(false);
     /// let all = Suppressed::until_time_limit(seconds(10), usual.with_no_bound());
     /// builder.table::<String, i64>("in").suppress(all).to_stream().to("out");
@@ -207,7 +208,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let strict = BufferConfig::max_records(1).shut_down_when_full();
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), strict));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -226,7 +227,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let strict = BufferConfig::unbounded().with_max_records(1);
     /// let eager = Suppressed::until_time_limit(hours(1), strict.emit_early_when_full());
     /// builder.table::<String, i64>("in").suppress(eager).to_stream().to("out");
@@ -247,7 +248,8 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// let passing = BufferConfig::unbounded().logging(false);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(seconds(1), passing).named("last"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -269,7 +271,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let buffer = BufferConfig::unbounded().topic_config("segment.bytes", "1000000");
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(seconds(1), buffer).named("last"));
     /// let topology = builder.build()?;
@@ -291,7 +293,8 @@ impl<F> BufferConfig<F> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
+/// builder.accept(Risk::LostState);
 /// let buffer = BufferConfig::max_records(2).with_max_bytes(1 << 20).emit_early_when_full().logging(false);
 /// let last = Suppressed::until_time_limit(seconds(1), buffer).named("last");
 /// builder.table::<String, i64>("in").suppress(last).to_stream().to("out");
@@ -305,11 +308,13 @@ impl<F> BufferConfig<F> {
 /// assert_eq!(out, [("a", 2), ("b", 3), ("c", 4)], "a when c came, as there was no room; b and c in time");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Suppressed<K> {
     pub(crate) name: Option<Arc<str>>,
     pub(crate) bounds: Bounds,
     pub(crate) until: Until<K>,
 }
+millstream_record::opaque_debug!(Suppressed<K> { name, bounds });
 
 /// The time at which a buffered update is emitted.
 pub(crate) enum Until<K> {
@@ -335,7 +340,7 @@ impl<K> Suppressed<Windowed<K>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(5));
     /// let counts = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
     /// let last = Suppressed::until_window_closes(BufferConfig::unbounded());
@@ -365,7 +370,7 @@ impl<K> Suppressed<K> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let calmed = Suppressed::until_time_limit(seconds(10), BufferConfig::unbounded());
     /// builder.table::<String, i64>("in").suppress(calmed).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -389,7 +394,7 @@ impl<K> Suppressed<K> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let last = Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("last");
     /// builder.table::<String, i64>("in").suppress(last);
     /// assert!(builder.build()?.describe().contains("Processor: last (stores: [last-store])"));

@@ -17,11 +17,13 @@ type ChoosePartition<K> = Arc<dyn Fn(&str, &K, i32) -> Option<i32> + Send + Sync
 ///     .other_partitioner(|_, customer, partitions| Some((customer % i64::from(partitions)) as i32));
 /// let _ = joined;
 /// ```
+#[derive(Clone)]
 pub struct TableJoined<K, KO> {
     pub(crate) name: Named,
     pub(crate) partitioner: Option<ChoosePartition<K>>,
     pub(crate) other_partitioner: Option<ChoosePartition<KO>>,
 }
+millstream_record::opaque_debug!(TableJoined < K, KO > { name });
 impl<K, KO> Default for TableJoined<K, KO> {
     fn default() -> Self {
         Self {
@@ -37,7 +39,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let customer = |_: &String, customer: &i64| *customer;
     /// let name = |_: &i64, name: &String| name.clone();
     /// let orders = builder.table::<String, i64>("orders"); // to the customer ID
@@ -58,7 +60,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let customer = |_: &String, customer: &i64| *customer;
     /// let name = |_: &i64, name: &String| name.clone();
     /// let orders = builder.table::<String, i64>("orders");
@@ -83,7 +85,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::CustomPartitioner);
     /// let customer = |_: &String, customer: &i64| *customer;
     /// let name = |_: &i64, name: &String| name.clone();
     /// let orders = builder.table::<String, i64>("orders");
@@ -110,7 +113,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::CustomPartitioner);
     /// let customer = |_: &String, customer: &i64| *customer;
     /// let name = |_: &i64, name: &String| name.clone();
     /// let orders = builder.table::<String, i64>("orders");

@@ -109,7 +109,8 @@ impl Schedule {
     ///         Ok(ctx.forward(Record::new(&"beat".to_owned(), &self.1, run.timestamp, ctx.no_headers()))?)
     ///     }
     /// # }
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// # builder.stream::<String, i64>("in").process(Thrice::default).to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// for second in 1..10 {
@@ -149,7 +150,8 @@ impl Schedule {
     ///         Ok(ctx.forward(Record::new(&key, &run.timestamp, run.timestamp, ctx.no_headers()))?)
     ///     }
     /// # }
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// # builder.stream::<String, i64>("in").process(Two::default).to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// # for second in 1..5 {
@@ -244,6 +246,7 @@ pub struct ProcessorContext<'a, K, V> {
     pub(crate) cx: &'a TaskContext,
     pub(crate) node: &'a ProcessorConnections<K, V>,
 }
+millstream_record::opaque_debug!(ProcessorContext<'a, K, V>);
 
 impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Forwards a record to every child, synchronously and depth first.
@@ -340,7 +343,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// #         Ok(())
     /// #     }
     /// # }
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// # builder.stream::<String, i64>("in").process(|| Beats).to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// # runner.pipe("in", "a".to_owned(), 1i64)?;

@@ -24,7 +24,7 @@ use super::{ForwardError, Processor, ProcessorContext, Punctuation, RecordMetada
 ///         Ok(ctx.forward(record.with_value(&text).with_timestamp(later).with_headers(&headers))?)
 ///     }
 /// }
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, i64>("in").process_values(|| Stamps).to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// driver.input("in", StringSerde, I64Serde)?.at_ms(9).header("trace", "x").pipe("a", 1)?;
@@ -188,6 +188,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
 
 /// The context of a fixed-key processor. See [`ProcessorContext`] for an example.
 pub struct FixedKeyContext<'c, 'a, K, V>(pub(crate) &'c ProcessorContext<'a, K, V>);
+millstream_record::opaque_debug!(FixedKeyContext<'c, 'a, K, V>);
 impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Forwards a record to every child, synchronously and depth first.
     ///
@@ -263,7 +264,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     ///         Ok(ctx.forward(record.with_value(&self.0))?)
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::Punctuation);
     /// builder.stream::<String, i64>("in").process_values(Waits::default).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for time in [1_000, 2_000, 12_000, 13_000] {
@@ -432,7 +434,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     ///     }
     ///     // `process` adds up ...
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let store = Processing::new().with_store(Store::<String, i64>::key_value("sums"));
     /// builder.stream::<String, i64>("in").process_values_with(Sums::default, store).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -466,7 +468,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     ///         Ok(())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").process_values(|| Positive).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), -1i64)?;
@@ -487,7 +489,8 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// #[derive(Default)]
     /// struct PerMinute(i64);
     /// impl FixedKeyProcessor<String, i64, i64> for PerMinute {
@@ -539,7 +542,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Connected(std::sync::mpsc::Sender<&'static str>);
     /// impl FixedKeyProcessor<String, i64, i64> for Connected {
     ///     fn process(

@@ -53,7 +53,7 @@ pub trait Processor<K, V, KOut, VOut> {
     ///     }
     ///     // `process` writes the number of the record in front of it ...
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let store = Processing::new().with_store(Store::<String, i64>::key_value("numbers"));
     /// builder.stream::<String, i64>("in").process_with(Numbers::default, store).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -87,7 +87,7 @@ pub trait Processor<K, V, KOut, VOut> {
     ///         Ok(())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").process(|| Words).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "line".to_owned(), "to be".to_owned())?;
@@ -122,7 +122,8 @@ pub trait Processor<K, V, KOut, VOut> {
     ///         Ok(ctx.forward(Record::new(&"total".to_owned(), &self.0, run.timestamp, ctx.no_headers()))?)
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::Punctuation);
     /// builder.stream::<String, i64>("in").process(Total::default).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 0), (2, 5_000), (3, 10_000)] {
@@ -152,7 +153,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Connected(std::sync::mpsc::Sender<&'static str>);
     /// impl Processor<String, i64, String, i64> for Connected {
     ///     fn process(

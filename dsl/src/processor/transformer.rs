@@ -14,6 +14,7 @@ pub struct TransformContext<'a> {
     pub(crate) timestamp: i64,
     pub(crate) headers: &'a Headers,
 }
+millstream_record::opaque_debug!(TransformContext<'a>);
 impl TransformContext<'_> {
     /// Returns the row's timestamp in milliseconds since the epoch, or -1 if a lookup found no row.
     ///
@@ -36,7 +37,7 @@ impl TransformContext<'_> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Headed;
     /// impl ValueTransformer<String, i64, i64> for Headed {
     ///     fn transform(
@@ -65,7 +66,8 @@ impl TransformContext<'_> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::Punctuation);
     /// #[derive(Default)]
     /// struct PerTenSeconds(i64);
     /// impl ValueTransformer<String, i64, i64> for PerTenSeconds {
@@ -227,7 +229,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// #[derive(Default)]
     /// struct Highest(Option<KeyValueStore<String, i64>>);
     /// impl ValueTransformer<String, i64, i64> for Highest {
@@ -272,7 +274,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Shown;
     /// impl ValueTransformer<String, i64, String> for Shown {
     ///     fn transform(
@@ -303,7 +305,8 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// #[derive(Default)]
     /// struct PerMinute(i64);
     /// impl ValueTransformer<String, i64, i64> for PerMinute {
@@ -350,7 +353,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Connected(std::sync::mpsc::Sender<&'static str>);
     /// impl ValueTransformer<String, i64, i64> for Connected {
     ///     fn transform(

@@ -34,7 +34,7 @@ pub trait DefaultSerde: Sized + 'static {
     ///         std::sync::Arc::new(json())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, Order>("orders").filter(|_, order| order.cents > 5).to("large");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("orders", StringSerde, StringSerde)?.pipe("a", r#"{"cents":7}"#)?;

@@ -10,6 +10,7 @@ pub struct AnyTypeSerde {
     serde: Arc<dyn Any + Send + Sync>,
     pub type_name: &'static str,
 }
+millstream_record::opaque_debug!(AnyTypeSerde { type_name });
 
 #[doc(hidden)]
 impl AnyTypeSerde {
@@ -54,6 +55,7 @@ pub struct TopicSerdes {
     pub value: AnyTypeSerde,
     pub(crate) key_bytes: Arc<dyn KeyBytes>,
 }
+millstream_record::opaque_debug!(TopicSerdes);
 
 #[doc(hidden)]
 impl TopicSerdes {

@@ -11,6 +11,7 @@ use super::{
 
 /// A JSON serde, created by [`json`].
 pub struct JsonSerde<T>(PhantomData<fn(T) -> T>);
+millstream_record::opaque_debug!(JsonSerde<T>);
 impl<T> Clone for JsonSerde<T> {
     fn clone(&self) -> Self {
         *self
@@ -24,7 +25,7 @@ impl<T> Copy for JsonSerde<T> {}
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Order {
 ///     customer: String,

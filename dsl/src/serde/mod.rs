@@ -275,7 +275,7 @@ pub trait Serde<T>: Send + Sync {
     ///         self.serialize(n, out)
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to(Produced::topic("out").value_serde(Named));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("in", StringSerde, I64Serde)?.pipe("a", 7)?;
@@ -311,7 +311,7 @@ pub trait Serde<T>: Send + Sync {
     ///         Ok(())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topic("in").value_serde(Versioned)).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("in", StringSerde, BytesSerde)?.pipe("a", [7])?;
@@ -497,6 +497,7 @@ pub struct SerdeContext<'a> {
     /// Whether the topology will deserialize the record.
     pub(crate) is_read_again: bool,
 }
+millstream_record::opaque_debug!(SerdeContext<'a> { topic, is_key });
 impl<'a> SerdeContext<'a> {
     /// Creates the context for a key.
     pub fn key(topic: &'a str, headers: &'a Headers) -> Self {

@@ -26,7 +26,7 @@ const MAX_DEPTH: usize = 128;
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.default_serde::<[f64; 2]>(msgpack());
 /// builder.stream::<String, f64>("in").map_values(|x| [*x, x / 3.0]).to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;

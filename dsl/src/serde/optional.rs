@@ -4,13 +4,14 @@ use super::{Assurance, IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
 /// `None` is null (no bytes); `Some` has the format of the inner serde.
 #[derive(Clone)]
 pub struct OptionSerde<T>(SharedSerde<T>);
+millstream_record::opaque_debug!(OptionSerde<T>);
 impl<T> OptionSerde<T> {
     /// Makes a serde nullable. `None` is serialized as null, which is a tombstone in a table's topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, OptionSerde::new(I64Serde))?;

@@ -46,7 +46,7 @@ stream.join_with(&table, |_, _, n| *n, Joined::new()"#,
             /// # use millstream_dsl::{options::*, prelude::*};
             /// # type Key = (i64, i64);
             /// # type Value = Vec<i64>;
-            /// # let builder = StreamsBuilder::new();
+            /// # let builder = StreamsBuilder::exact();
             /// # let stream = builder.stream::<String, i64>("in").map(|_, n| ((*n, *n), vec![*n]));
             #[doc = concat!($before, ".with(json::<Key>(), json::<Value>())", $after)]
             /// assert!(builder.build().is_ok(), "pairs and lists have no default serde");
@@ -65,7 +65,7 @@ stream.join_with(&table, |_, _, n| *n, Joined::new()"#,
             /// # use millstream_dsl::{options::*, prelude::*};
             /// # type Key = (i64, i64);
             /// # type Value = i64;
-            /// # let builder = StreamsBuilder::new();
+            /// # let builder = StreamsBuilder::exact();
             /// # let stream = builder.stream::<String, i64>("in").map(|_, n| ((*n, *n), *n));
             #[doc = concat!($before, ".key_serde(json::<Key>())", $after)]
             /// assert!(builder.build().is_ok(), "numbers have a default serde, pairs have none");
@@ -83,7 +83,7 @@ stream.join_with(&table, |_, _, n| *n, Joined::new()"#,
             /// # use millstream_dsl::{options::*, prelude::*};
             /// # type Key = String;
             /// # type Value = Vec<i64>;
-            /// # let builder = StreamsBuilder::new();
+            /// # let builder = StreamsBuilder::exact();
             /// # let stream = builder.stream::<String, i64>("in").map(|key, n| (key.clone(), vec![*n]));
             #[doc = concat!($before, ".value_serde(json::<Value>())", $after)]
             /// assert!(builder.build().is_ok(), "text has a default serde, lists have none");

@@ -24,7 +24,7 @@ use super::DefaultSerde;
 /// }
 /// millstream::json_serde!(Invoice);
 ///
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, i64>("in").map_values(|cents| Invoice { cents: *cents }).to("invoices");
 /// assert!(builder.build().is_ok());
 /// ```
@@ -42,6 +42,7 @@ macro_rules! json_serde {
 
 /// A registered type.
 pub struct Registered(fn(TypeId) -> Option<Box<dyn Any>>);
+millstream_record::opaque_debug!(Registered);
 inventory::collect!(Registered);
 
 impl Registered {

@@ -11,6 +11,7 @@ pub struct TimeWindowedSerde<K> {
     /// Set for custom windows, whose lengths can vary.
     custom: Option<SharedWindows>,
 }
+millstream_record::opaque_debug!(TimeWindowedSerde<K> { size_ms });
 impl<K> TimeWindowedSerde<K> {
     /// Creates a serde for keys with windows of `size_ms` milliseconds.
     ///
@@ -102,6 +103,7 @@ impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
 pub struct SessionWindowedSerde<K> {
     inner: SharedSerde<K>,
 }
+millstream_record::opaque_debug!(SessionWindowedSerde<K>);
 impl<K> SessionWindowedSerde<K> {
     /// Creates a serde for keys with session windows.
     ///

@@ -51,7 +51,7 @@ use crate::{
 ///         Ok(())
 ///     }
 /// }
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let highest = Processing::new().with_store(Store::<String, i64>::key_value("highest"));
 /// builder.stream::<String, i64>("in").process_values_with(Records::default, highest).to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -98,6 +98,7 @@ pub struct StoreSerdes<K, V> {
     /// Serde of the value.
     pub value: SharedSerde<V>,
 }
+millstream_record::opaque_debug!(StoreSerdes<K, V>);
 impl<K, V> Clone for StoreSerdes<K, V> {
     fn clone(&self) -> Self {
         Self {
@@ -116,6 +117,7 @@ pub struct StoreAccess {
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
     pub(crate) context: Rc<TaskContext>,
 }
+millstream_record::opaque_debug!(StoreAccess);
 
 /// The item type of store iterators.
 pub(crate) type Row<T> = Result<T, StoreFailure>;

@@ -23,7 +23,8 @@ use super::StoreSerdes;
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
+/// builder.accept(Risk::LostState);
 /// let counts = Store::<String, i64>::key_value("counts")
 ///     .with(StringSerde, I64Serde)
 ///     .in_memory()
@@ -64,6 +65,22 @@ pub struct Store<K, V> {
     key: Option<SharedSerde<K>>,
     value: Option<SharedSerde<V>>,
     pub(super) collection: Option<super::collection::ResolveCollection>,
+}
+millstream_record::opaque_debug!(Store < K, V > { spec });
+
+// A derive would require `Clone` of the keys and values, and `Processing` clones stores of any type.
+impl<K, V> Clone for Store<K, V> {
+    fn clone(&self) -> Self {
+        Self {
+            spec: self.spec.clone(),
+            ttl: self.ttl,
+            content: self.content.clone(),
+            topic_config: self.topic_config.clone(),
+            key: self.key.clone(),
+            value: self.value.clone(),
+            collection: self.collection.clone(),
+        }
+    }
 }
 
 /// Returns the segment interval of a versioned store, as Kafka Streams chooses it.
@@ -111,7 +128,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -409,7 +426,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -470,7 +487,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -503,7 +520,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let tens = |n: &i64| (0..*n).collect::<Vec<i64>>();
     /// let numbers = builder.stream::<String, i64>("in").flat_map_values(tens);
     /// struct Count;
@@ -539,7 +556,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -576,7 +594,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {
@@ -626,7 +644,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
     /// struct Count;
     /// impl FixedKeyProcessor<String, i64, i64> for Count {

@@ -30,7 +30,7 @@ const MAX_QUERY_BYTES: usize = 16 << 20;
 type AnySerdes = Arc<dyn Any + Send + Sync>;
 
 /// Finds the serdes of a collection store, and completes its definition.
-pub(super) type ResolveCollection = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
+pub(super) type ResolveCollection = Arc<dyn Fn(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
 
 /// The serdes of a collection store. The store definition holds this type where other stores hold [`StoreSerdes`]. A
 /// key-value handle requires `StoreSerdes`, so it cannot open a collection store by mistake.

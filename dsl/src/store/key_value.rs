@@ -37,6 +37,7 @@ type Raw = millstream_state::KeyValueStore;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct KeyValueStore<K, V>(Rows<K, V>);
+millstream_record::opaque_debug!(KeyValueStore<K, V>);
 
 /// A key-value store with timestamps. Kafka Streams: `TimestampedKeyValueStore`.
 ///
@@ -65,6 +66,7 @@ pub struct KeyValueStore<K, V>(Rows<K, V>);
 /// ```
 /// See [`TimestampedKeyValueStoreWithHeaders`] for rows that include headers.
 pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, PhantomData<fn() -> R>);
+millstream_record::opaque_debug!(TimestampedKeyValueStore<K, V, R>);
 
 /// A key-value store with timestamps and headers. Kafka Streams: `TimestampedKeyValueStoreWithHeaders`.
 ///
@@ -98,7 +100,7 @@ pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, 
 ///         Ok(())
 ///     }
 /// }
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let last = Processing::new().with_store(Store::<String, i64>::key_value_with_headers("last"));
 /// builder
 ///     .stream::<String, i64>("in")
@@ -442,7 +444,7 @@ impl<K, V> KeyValueStore<K, V> {
     ///         Ok(())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let processing = Processing::new().with_store(Store::<String, i64>::key_value("known"));
     /// builder.stream::<String, i64>("in").process_values_with(|| Known, processing).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -613,7 +615,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     ///         Ok(())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let processing = Processing::new().with_store(Store::<String, i64>::timestamped_key_value("known"));
     /// builder.stream::<String, i64>("in").process_values_with(|| Known, processing).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

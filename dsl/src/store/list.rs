@@ -31,7 +31,7 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
 
     fn list_of(name: Arc<str>, key: Option<SharedSerde<K>>, value: Option<SharedSerde<V>>) -> Self {
         let mut definition = Self::timestamped_key_value(name.clone());
-        definition.collection = Some(Box::new(move |builder, store| {
+        definition.collection = Some(Arc::new(move |builder, store| {
             if store.spec.caching {
                 builder.invalid_argument(&name, "a list store has no record cache: leave out `caching(true)`");
             }
@@ -51,6 +51,7 @@ pub struct ListStore<K, V> {
     /// list. A cached range may be stale, because the TTL deletes elements without updating the cache.
     cached_ranges: Rc<RefCell<FxHashMap<Vec<u8>, Range<u64>>>>,
 }
+millstream_record::opaque_debug!(ListStore<K, V>);
 
 impl<K: 'static, V: 'static> Handle for ListStore<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {

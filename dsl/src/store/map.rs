@@ -38,7 +38,7 @@ impl<K: 'static, F: 'static, V: 'static> Store<K, Vec<(F, V)>> {
         value: Option<SharedSerde<V>>,
     ) -> Self {
         let mut definition = Self::timestamped_key_value(name.clone());
-        definition.collection = Some(Box::new(move |builder, store| {
+        definition.collection = Some(Arc::new(move |builder, store| {
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let field = builder.resolve_serde(&name, field.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
@@ -59,6 +59,7 @@ pub struct MapStore<K, F, V> {
     elements: Elements<K, V>,
     field: SharedSerde<F>,
 }
+millstream_record::opaque_debug!(MapStore<K, F, V>);
 
 impl<K: 'static, F: 'static, V: 'static> Handle for MapStore<K, F, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {

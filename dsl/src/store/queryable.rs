@@ -86,7 +86,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     /// let topology = builder.build()?;
     /// assert_eq!(topology.queryable::<String, i64>("counts")?.store_name(), "counts");
@@ -104,8 +104,8 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(minutes(1));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("a-minute");
     /// assert!(builder.build()?.queryable_windows::<String, i64>("a-minute").is_ok());
     /// # Ok::<(), BuildError>(())
@@ -144,6 +144,7 @@ pub struct RowFormat<K, V> {
     keys: Arc<dyn Keys<K>>,
     value: SharedSerde<V>,
 }
+millstream_record::opaque_debug!(RowFormat<K, V>);
 
 impl<K, V> Clone for RowFormat<K, V> {
     fn clone(&self) -> Self {

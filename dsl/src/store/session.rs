@@ -32,6 +32,7 @@ use super::{
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct SessionStore<K, V>(Sessions<K, V>);
+millstream_record::opaque_debug!(SessionStore<K, V>);
 
 /// A session store with headers. Kafka Streams: `SessionStoreWithHeaders`.
 ///
@@ -66,7 +67,7 @@ pub struct SessionStore<K, V>(Sessions<K, V>);
 ///         Ok(())
 ///     }
 /// }
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let visits = Store::<String, i64>::session_with_headers("visits", Duration::from_secs(60));
 /// builder
 ///     .stream::<String, i64>("in")
@@ -81,6 +82,7 @@ pub struct SessionStore<K, V>(Sessions<K, V>);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct SessionStoreWithHeaders<K, V>(Sessions<K, V>);
+millstream_record::opaque_debug!(SessionStoreWithHeaders<K, V>);
 
 /// The reads and writes that both session handles share. `make_result` converts a row to the handle's result type.
 struct Sessions<K, V>(TypedStore<K, V, millstream_state::SessionStore>);

@@ -25,6 +25,7 @@ use super::{Handle, StoreAccess, StoreFailure, access::TypedStore};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct VersionedKeyValueStore<K, V>(TypedStore<K, V, millstream_state::VersionedStore>);
+millstream_record::opaque_debug!(VersionedKeyValueStore<K, V>);
 
 /// A value and its validity interval. Kafka Streams: `VersionedRecord`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

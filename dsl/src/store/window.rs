@@ -37,6 +37,7 @@ type Raw = millstream_state::WindowStore;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct WindowStore<K, V>(Windows<K, V>);
+millstream_record::opaque_debug!(WindowStore<K, V>);
 
 /// A window store with timestamps. Kafka Streams: `TimestampedWindowStore`.
 ///
@@ -68,7 +69,7 @@ pub struct WindowStore<K, V>(Windows<K, V>);
 ///         Ok(())
 ///     }
 /// }
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let sums = Store::<String, i64>::timestamped_window("sums", Duration::from_secs(60), Duration::from_secs(10), false);
 /// builder
 ///     .stream::<String, i64>("in")
@@ -83,6 +84,7 @@ pub struct WindowStore<K, V>(Windows<K, V>);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct TimestampedWindowStore<K, V, R = ValueAndTimestamp<V>>(Windows<K, V>, PhantomData<fn() -> R>);
+millstream_record::opaque_debug!(TimestampedWindowStore<K, V, R>);
 
 /// A window store with timestamps and headers. Kafka Streams: `TimestampedWindowStoreWithHeaders`.
 ///
@@ -115,7 +117,7 @@ pub struct TimestampedWindowStore<K, V, R = ValueAndTimestamp<V>>(Windows<K, V>,
 ///         Ok(())
 ///     }
 /// }
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let minute = Duration::from_secs(60);
 /// let seconds = Store::<String, i64>::window_with_headers("seconds", minute, Duration::from_secs(1), false);
 /// builder

@@ -54,7 +54,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::{dsl::store::WindowOptions, prelude::*};
     /// let recent = Store::<String, i64>::window_with("recent", WindowOptions::retention(days(1)).retain_duplicates());
-    /// StreamsBuilder::new().add_state_store(recent);
+    /// StreamsBuilder::exact().add_state_store(recent);
     /// ```
     pub fn window_with(name: impl Into<Arc<str>>, options: WindowOptions) -> Self {
         if options.timestamped {

@@ -30,6 +30,7 @@ use super::{Consumed, KStream, source_factory};
 pub struct StreamsBuilder {
     pub(crate) inner: BuilderRef,
 }
+millstream_record::opaque_debug!(StreamsBuilder);
 
 impl StreamsBuilder {
     /// Starts an empty topology that is compatible with Kafka Streams: it has the same names, formats and defaults.
@@ -201,7 +202,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let both = builder.stream::<String, i64>(Consumed::topics(["one", "two"]).named("numbers"));
     /// assert_eq!(both.name(), "numbers");
     /// both.to("out");
@@ -258,7 +259,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// struct Count;
     /// impl Processor<String, i64, String, i64> for Count {
     ///     fn process(
@@ -301,7 +302,8 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::UnversionedGlobalTable);
     /// struct Fill;
     /// impl Processor<String, i64, (), ()> for Fill {
     ///     fn process(
@@ -387,7 +389,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.require_explicit_names();
     /// let _ = builder.stream::<String, i64>("in").group_by_key().count();
     /// assert!(builder.build().is_err());
@@ -402,7 +404,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.event_time(EventTime::ordered().close_when_idle(seconds(30)));
     /// builder.stream::<String, String>("payments").group_by(|_, merchant| merchant.clone()).count_with("sales");
     /// assert!(builder.build()?.describe().contains("ordered-sales-repartition"));
@@ -527,7 +529,7 @@ impl StreamsBuilder {
     ///     }
     /// }
     /// let seen = Arc::new(Mutex::new(Vec::new()));
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let shared = seen.clone();
     /// builder.wrap_processors(move |operator: &Arc<str>, _: &str| {
     ///     Some(Rc::new(Tell {
@@ -555,7 +557,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// #[derive(Clone)]
     /// struct Upper;
     /// impl Serde<String> for Upper {
@@ -595,7 +597,7 @@ impl StreamsBuilder {
     ///         std::sync::Arc::new(json())
     ///     }
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.use_serde_of::<Invoice>();
     /// builder.stream::<String, i64>("in").map_values(|cents| Invoice { cents: *cents }).to("invoices");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -615,7 +617,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let topology = builder.build()?;
     /// assert_eq!(topology.subtopologies().len(), 1);

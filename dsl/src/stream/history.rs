@@ -21,8 +21,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// builder.event_time(EventTime::ordered());
+    /// let builder = StreamsBuilder::exact();
     /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").history_before(1_750_000_000_000));
     /// payments.group_by_key().count_with("counts");
     /// builder.build()?;
@@ -69,8 +68,7 @@ impl<K, V> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// builder.event_time(EventTime::ordered());
+    /// let builder = StreamsBuilder::exact();
     /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").history_before(1_750_000_000_000));
     /// payments.to(Produced::topic("all-payments").with_history());
     /// builder.build()?;

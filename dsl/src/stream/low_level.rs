@@ -42,6 +42,7 @@ pub struct TopologyBuilder {
     writer: TopologyWriter,
     serdes: Builder,
 }
+millstream_record::opaque_debug!(TopologyBuilder);
 
 fn to_arc_names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| Arc::from(*name)).collect()

@@ -36,7 +36,51 @@ pub(crate) use sink::{SinkOptions, TopicFn, sink_factory, topic_of_pair};
 pub(crate) use source::{source_factory, source_factory_without_key_bytes};
 pub use timestamps::{ExtractInput, TimestampExtractor};
 
-/// A stream of records. Kafka Streams: `KStream`. Cheap to clone, and does not borrow the builder.
+/// A stream of records with keys of type `K` and values of type `V`. Kafka Streams: `KStream`.
+///
+/// [`StreamsBuilder::stream`] reads one from a topic. Each method adds an operator to the topology, and most return the
+/// stream of its results. A stream is cheap to clone, does not borrow the builder, and can feed several operators.
+///
+/// ```
+/// # use millstream_dsl::testing::millstream;
+/// use millstream::prelude::*;
+/// let builder = StreamsBuilder::exact();
+/// let large = builder.stream::<String, i64>("payments").filter(|_card, cents| *cents >= 10_000);
+/// large.group_by_key().count().updates().to("large-payments-per-card");
+///
+/// let driver = TopologyTestDriver::new(&builder.build()?)?;
+/// for cents in [25_000_i64, 300] {
+///     driver.pipe("payments", "ann".to_owned(), cents)?;
+/// }
+/// assert_eq!(driver.read::<String, i64>("large-payments-per-card")?, [("ann".to_owned(), 1)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Operators by task
+///
+/// | To | Use |
+/// |---|---|
+/// | Drop records | [`filter`](Self::filter), [`filter_not`](Self::filter_not), [`deduplicate`](Self::deduplicate) |
+/// | Change values | [`map_values`](Self::map_values), [`filter_map_values`](Self::filter_map_values), [`flat_map_values`](Self::flat_map_values) |
+/// | Change keys | [`select_key`](Self::select_key), [`map`](Self::map), [`flat_map`](Self::flat_map) |
+/// | Count or aggregate, also in windows | [`group_by_key`](Self::group_by_key), [`group_by`](Self::group_by) |
+/// | Look up a table | [`join`](Self::join), [`left_join`](Self::left_join), [`join_many`](Self::join_many), [`join_global`](Self::join_global) |
+/// | Join another stream | [`join_stream`](Self::join_stream), [`left_join_stream`](Self::left_join_stream), [`outer_join_stream`](Self::outer_join_stream) |
+/// | Split or combine streams | [`split`](Self::split), [`merge`](Self::merge) |
+/// | Keep state and timers for each key | [`process_keyed`](Self::process_keyed), [`process`](Self::process) |
+/// | Call another service | [`map_values_async`](Self::map_values_async), [`for_each_async`](Self::for_each_async) |
+/// | Keep the latest value of each key | [`to_table`](Self::to_table) |
+/// | Write to a topic | [`to`](Self::to), [`to_dynamic`](Self::to_dynamic), [`reply`](Self::reply) |
+/// | Inspect records | [`peek`](Self::peek), [`print`](Self::print) |
+///
+/// # Variants of an operator
+///
+/// | In the name | Meaning |
+/// |---|---|
+/// | `try_` | The function returns a `Result`. An error goes to the processing handler. |
+/// | `_with`, `_named` | The last argument is a name or options. |
+/// | `_with_key` | The function also gets the key. |
+/// | `_opt` | A value of `None` is a tombstone. |
 pub struct KStream<K, V> {
     /// The logical graph, shared with the builder.
     pub(crate) builder: BuilderRef,
@@ -91,7 +135,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// assert_eq!(builder.stream::<String, i64>("in").filter_with(|_, _| true, "all").name(), "all");
     /// ```
     pub fn name(&self) -> &str {

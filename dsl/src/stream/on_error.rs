@@ -12,7 +12,7 @@ impl<K, V> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = Consumed::<String, i64>::topic("clicks").on_error(LogAndContinue).dead_letters("bad-clicks");
     /// builder.stream(clicks).to("out");
     /// builder.stream::<String, i64>("payments").to("out");

@@ -19,7 +19,7 @@ impl Named {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("orders");
     /// orders.filter_with(|_, n| *n > 0, Named::new("paid")).to("out");
     /// assert!(builder.build()?.describe().contains("Processor: paid (stores: [])"));
@@ -34,7 +34,7 @@ impl Named {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("orders");
     /// let paid = orders.filter_with(|_, n| *n > 0, Named::generated());
     /// assert_eq!(paid.name(), "KSTREAM-FILTER-0000000001");
@@ -56,7 +56,7 @@ impl<S: Into<Arc<str>>> From<S> for Named {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let lines = Consumed::<String, String>::topics(["old", "new"])
 ///     .with(StringSerde, StringSerde)
 ///     .named("lines")
@@ -74,6 +74,7 @@ impl<S: Into<Arc<str>>> From<S> for Named {
 /// assert_eq!(driver.produced_to("logs").len(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Consumed<K, V> {
     pub(crate) topics: SourceTopics,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -94,6 +95,7 @@ pub struct Consumed<K, V> {
     /// Registers the types' default serdes with the builder, if they are known to have them.
     register_default_serdes: Option<fn(&mut Builder)>,
 }
+millstream_record::opaque_debug!(Consumed<K, V> { topics, name });
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     fn from_topics(topics: SourceTopics) -> Self {
@@ -121,7 +123,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = Consumed::<String, i64>::topic("orders").named("all-orders");
     /// builder.stream(orders).to("out");
     /// assert!(builder.build()?.describe().contains("Source: all-orders (topics: [orders])"));
@@ -135,7 +137,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topics(["web-orders", "shop-orders"])).to("orders");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("web-orders", StringSerde, I64Serde)?.pipe("a", 1)?;
@@ -152,7 +154,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::pattern("orders-.*")).to("orders");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("orders-uk", StringSerde, I64Serde)?.pipe("a", 1)?;
@@ -171,7 +173,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // The value says when it was measured, in seconds.
     /// let measured = TimestampExtractor::<String, i64>::custom(|record| record.value * 1_000);
     /// builder.stream(Consumed::topic("in").timestamps(measured)).to("out");
@@ -197,7 +199,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, _>(Consumed::topic("in").event_time(|seconds: &i64| seconds * 1_000)).to("out");
     /// assert!(builder.build().is_ok());
     /// ```
@@ -229,7 +231,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let live = Consumed::<String, i64>::topic("prices").offset_reset(OffsetReset::Latest);
     /// builder.stream(live).to("out");
     /// let topology = builder.build()?;
@@ -268,7 +270,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topic("in").named("orders")).to("out");
     /// assert!(builder.build()?.describe().contains("Source: orders (topics: [in])"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -353,7 +355,7 @@ impl<K: DefaultSerde, V: DefaultSerde> From<String> for Consumed<K, V> {
 /// # use millstream_dsl::testing::millstream;
 /// # use millstream_dsl::testing::Runner;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in");
 /// let by_value = |_: &str, _: &String, n: &i64, _: i32| Some(vec![i32::try_from(*n).unwrap_or(0)]);
 /// stream.to(Produced::topic("out").with(StringSerde, I64Serde).partitioner(by_value).named("sink"));
@@ -364,6 +366,7 @@ impl<K: DefaultSerde, V: DefaultSerde> From<String> for Consumed<K, V> {
 /// assert_eq!(written, [("out".to_owned(), Some(3)), ("of-a".to_owned(), None)]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Produced<K, V> {
     pub(crate) topic: Arc<str>,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -372,13 +375,14 @@ pub struct Produced<K, V> {
     pub(crate) takes_history: bool,
     pub(crate) name: Named,
 }
+millstream_record::opaque_debug!(Produced<K, V> { topic, name });
 impl<K: 'static, V: 'static> Produced<K, V> {
     /// Writes one topic. Pass a computed name by value, as in `Produced::topic(format!("{stage}-orders"))`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.to(Produced::topic("copies").named("copy"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -403,7 +407,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let by_shop = |shop: &String, _: &i64| format!("orders-of-{shop}");
     /// orders.to_dynamic_with(by_shop, Produced::options().named("by-shop"));
@@ -421,7 +425,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let large_ones_apart = |_: &str, _: &String, n: &i64, _: i32| Some(vec![if *n > 100 { 1 } else { 0 }]);
     /// orders.to(Produced::topic("out").partitioner(large_ones_apart));
@@ -445,7 +449,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.to(Produced::topic("out").named("shipped"));
     /// assert!(builder.build()?.describe().contains("Sink: shipped (topic: out)"));
@@ -473,7 +477,8 @@ impl<K: 'static, V: 'static> From<String> for Produced<K, V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
+/// builder.accept(Risk::CustomPartitioner);
 /// let by_length = |_: &str, key: &String, _: &i64, partitions: i32| Some(vec![key.len() as i32 % partitions]);
 /// let lines = Repartitioned::named("lines").partitions(3).partitioner(by_length).with(StringSerde, I64Serde);
 /// builder.stream::<String, i64>("in").repartition_with(lines).to("out");
@@ -482,6 +487,7 @@ impl<K: 'static, V: 'static> From<String> for Produced<K, V> {
 /// assert_eq!(driver.produced_to("app-lines-repartition").len(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Repartitioned<K, V> {
     pub(crate) name: Option<Arc<str>>,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -489,6 +495,7 @@ pub struct Repartitioned<K, V> {
     pub(crate) partitions: Option<i32>,
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
+millstream_record::opaque_debug!(Repartitioned<K, V> { name, partitions });
 impl<K, V> Default for Repartitioned<K, V> {
     fn default() -> Self {
         Self {
@@ -506,7 +513,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.repartition_with(Repartitioned::named("orders")).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -527,7 +534,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.repartition_with(Repartitioned::named("orders").partitions(24)).to("out");
     /// let text = format!("{:?}", builder.build()?.subtopologies()[1].sources);
@@ -545,7 +552,8 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::CustomPartitioner);
     /// let orders = builder.stream::<String, i64>("in");
     /// let by_length = |_: &str, key: &String, _: &i64, count: i32| Some(vec![key.len() as i32 % count]);
     /// orders.repartition_with(Repartitioned::named("orders").partitioner(by_length)).to("out");

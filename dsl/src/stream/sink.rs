@@ -21,7 +21,7 @@ pub trait Partitioner<K, V>: Send + Sync {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// /// Corrections go to every partition; other records are partitioned by key.
     /// struct Corrections;
     /// impl Partitioner<String, i64> for Corrections {
@@ -62,6 +62,7 @@ pub struct Outgoing<'a, K, V> {
     pub headers: &'a Headers,
     cx: &'a TaskContext,
 }
+millstream_record::opaque_debug!(Outgoing<'a, K, V> { timestamp });
 impl<K, V> Outgoing<'_, K, V> {
     /// Returns the record's origin, or `None` during a punctuation.
     ///
@@ -69,7 +70,7 @@ impl<K, V> Outgoing<'_, K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::stream::Outgoing;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>(Consumed::topics(["uk", "fr"])).try_to_dynamic_with(
     ///     |record: &Outgoing<'_, String, i64>| {
     ///         let origin = record.origin().ok_or("made by a timer")?;

@@ -12,6 +12,7 @@ pub struct ExtractInput<'a, K, V> {
     /// Highest timestamp seen on the partition; -1 if none.
     pub partition_time: i64,
 }
+millstream_record::opaque_debug!(ExtractInput<'a, K, V> { timestamp, partition_time });
 
 pub(crate) type Custom<K, V> = Arc<dyn Fn(ExtractInput<'_, K, V>) -> i64 + Send + Sync>;
 
@@ -32,6 +33,7 @@ pub enum TimestampExtractor<K, V> {
     /// passes it to the handler.
     Custom(Custom<K, V>),
 }
+millstream_record::opaque_debug!(TimestampExtractor<K, V>);
 impl<K, V> TimestampExtractor<K, V> {
     /// Extracts event time with a custom function. A negative result drops the record, or in an exact topology
     /// passes it to the handler.
@@ -39,7 +41,7 @@ impl<K, V> TimestampExtractor<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // A record without a timestamp gets the partition time.
     /// let known = TimestampExtractor::<String, i64>::custom(|record| match record.timestamp {
     ///     0 => record.partition_time,

@@ -46,7 +46,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
     /// assert_eq!(rates.queryable_store_name(), Some("all-rates"));
     /// assert_eq!(builder.global_table::<String, i64>("names").queryable_store_name(), None);
@@ -60,7 +60,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
     /// assert_eq!(rates.store_name(), "all-rates");
     /// assert!(!builder.global_table::<String, i64>("names").store_name().is_empty());
@@ -73,7 +73,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table::<String, i64>("rates");
     /// assert_eq!(rates.queryable().store_name(), rates.store_name());
     /// ```
@@ -86,7 +86,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let limits = builder.versioned_global_table::<String, i64>("limits", seconds(5)).with_timestamps();
     /// let payments = builder.stream::<String, i64>("payments");
     /// payments.join_global(&limits, |card, _| card.clone(), |_, limit| limit.timestamp).to("versions");

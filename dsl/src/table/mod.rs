@@ -65,7 +65,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let counts = builder.stream::<String, i64>("in").group_by_key().count();
     /// assert_eq!(counts.name(), "KSTREAM-AGGREGATE-0000000002");
     /// ```
@@ -77,7 +77,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// assert_eq!(
     ///     builder
     ///         .stream::<String, i64>("in")
@@ -105,7 +105,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let counts = builder.stream::<String, i64>("in").group_by_key().count();
     /// let queryable = counts.queryable(); // for `app.local(&queryable)` of the running application
     /// assert_eq!(queryable.store_name(), "KSTREAM-AGGREGATE-STATE-STORE-0000000001");

@@ -90,13 +90,14 @@ pub struct Runner {
     offsets: RefCell<HashMap<String, i64>>,
     loopback_index: Cell<usize>,
 }
+millstream_record::opaque_debug!(Runner);
 
 impl Runner {
     /// Creates a runner with the default handlers and no record cache.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 21i64)?;
@@ -110,7 +111,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{prelude::*, testing::Runner};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let handlers = Handlers { deserialization: std::sync::Arc::new(LogAndContinue), ..Handlers::default() };
     /// let runner = Runner::with(&builder.build()?, handlers, 0)?;
@@ -161,7 +162,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?;
@@ -175,7 +176,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;
@@ -194,7 +195,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?;
@@ -222,7 +223,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_bytes("in", Some(b"a"), Some(&7i64.to_be_bytes()), 0)?;
@@ -299,7 +300,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;
@@ -314,7 +315,7 @@ impl Runner {
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;

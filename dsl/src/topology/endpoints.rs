@@ -13,6 +13,7 @@ pub struct SourceTopic {
     /// The key and value serdes, or `None` for a repartition topic.
     pub serdes: Option<TopicSerdes>,
 }
+millstream_record::opaque_debug!(SourceTopic);
 
 #[doc(hidden)]
 impl Topology {

@@ -70,6 +70,7 @@ pub struct EmbeddedKey {
     pub(super) codec: Arc<dyn KeyCodec>,
     extract: fn(&[u8]) -> Option<Vec<u8>>,
 }
+millstream_record::opaque_debug!(EmbeddedKey);
 
 impl EmbeddedKey {
     pub(crate) fn new<K: 'static>(serde: &SharedSerde<K>, extract: fn(&[u8]) -> Option<Vec<u8>>) -> Self {

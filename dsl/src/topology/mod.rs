@@ -181,7 +181,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let words = builder.stream::<String, String>("lines").select_key(|_, word| word.clone());
     /// words.group_by_key().count_with("counts");
     /// let topology = builder.build()?;
@@ -200,10 +200,10 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let left = builder.stream::<String, i64>("left");
     /// let right = builder.stream::<String, i64>("right");
-    /// left.join_stream(&right, |l, r| l + r, JoinWindows::of(seconds(5)));
+    /// left.join_stream(&right, |l, r| l + r, JoinWindows::of(seconds(5)).grace(seconds(0)));
     /// let groups = builder.build()?.asked_copartition_groups("app");
     /// let mut names: Vec<&str> = groups[0].iter().map(|topic| &**topic.name()).collect();
     /// names.sort();
@@ -237,7 +237,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").to("out");
     /// let expected = "\
     /// Topologies:
@@ -260,7 +260,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").to("out");
     /// assert_eq!(
     ///     builder.build()?.describe_json(),
@@ -282,7 +282,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").to("out");
     /// let expected = "\
     /// flowchart TD
@@ -316,7 +316,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
     /// let topology = builder.build()?;
     /// let store = &topology.global_stores()[0];
@@ -331,7 +331,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
     /// builder.table_with::<String, i64>("prices", "all-prices");
     /// let topology = builder.build()?;
@@ -349,7 +349,7 @@ impl Topology {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let fingerprint = |store: &str| {
-    ///     let builder = StreamsBuilder::new();
+    ///     let builder = StreamsBuilder::exact();
     ///     builder.table_with::<String, i64>("in", store);
     ///     builder.build().map(|topology| topology.fingerprint())
     /// };
@@ -365,7 +365,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// stream.to("out");
     /// assert!(!builder.build()?.has_dynamic_sinks());

@@ -31,7 +31,7 @@ impl Topology {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::StoreOrigin;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     /// builder.global_table_with::<String, i64>("rates", Materialized::named("rates"));
     /// let topology = builder.build()?;

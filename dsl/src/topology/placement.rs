@@ -31,6 +31,7 @@ pub struct PlacedInput<'a> {
     nodes: &'a Nodes,
     source: usize,
 }
+millstream_record::opaque_debug!(PlacedInput<'a>);
 
 #[doc(hidden)]
 impl PlacedInput<'_> {

@@ -8,8 +8,9 @@ pub(crate) const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
-/// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(millis(250))).count_with("counts");
+/// let builder = StreamsBuilder::exact();
+/// let windows = TimeWindows::of(millis(250)).grace(seconds(0));
+/// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?;
 /// input.at_ms(999).pipe("a", 1)?;
@@ -25,8 +26,9 @@ pub const fn millis(n: u64) -> Duration {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
-/// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(seconds(5))).count_with("counts");
+/// let builder = StreamsBuilder::exact();
+/// let windows = TimeWindows::of(seconds(5)).grace(seconds(0));
+/// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?;
 /// input.at_ms(12_000).pipe("a", 1)?;
@@ -42,8 +44,9 @@ pub const fn seconds(n: u64) -> Duration {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
-/// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(minutes(1))).count_with("counts");
+/// let builder = StreamsBuilder::exact();
+/// let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
+/// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?;
 /// input.at_ms(90_000).pipe("a", 1)?;
@@ -59,8 +62,9 @@ pub const fn minutes(n: u64) -> Duration {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
-/// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(hours(1))).count_with("counts");
+/// let builder = StreamsBuilder::exact();
+/// let windows = TimeWindows::of(hours(1)).grace(seconds(0));
+/// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?;
 /// input.at_ms(3_600_001).pipe("a", 1)?;
@@ -76,8 +80,9 @@ pub const fn hours(n: u64) -> Duration {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
-/// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(days(1))).count_with("counts");
+/// let builder = StreamsBuilder::exact();
+/// let windows = TimeWindows::of(days(1)).grace(seconds(0));
+/// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// let input = driver.input("in", StringSerde, I64Serde)?;
 /// input.at_ms(86_400_001).pipe("a", 1)?;

@@ -31,10 +31,11 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let views = builder.stream::<String, i64>("in");
     /// let clicks = builder.stream::<String, i64>("clicks");
-    /// views.join_stream(&clicks, |view, click| view * 10 + click, JoinWindows::of(seconds(10))).to("out");
+    /// let windows = JoinWindows::of(seconds(10)).grace(seconds(0));
+    /// views.join_stream(&clicks, |view, click| view * 10 + click, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// input.at_ms(20_000).pipe("a", 1)?;
@@ -90,11 +91,11 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let payments = builder.stream::<String, i64>("payments");
     /// // A payment may come an hour before its order, but only ten seconds after it.
-    /// let windows = JoinWindows::of(seconds(10)).before(hours(1));
+    /// let windows = JoinWindows::of(seconds(10)).before(hours(1)).grace(seconds(0));
     /// orders.join_stream(&payments, |order, payment| order * 10 + payment, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -115,11 +116,11 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let payments = builder.stream::<String, i64>("payments");
     /// // A payment may come an hour after its order, but only ten seconds before it.
-    /// let windows = JoinWindows::of(seconds(10)).after(hours(1));
+    /// let windows = JoinWindows::of(seconds(10)).after(hours(1)).grace(seconds(0));
     /// orders.join_stream(&payments, |order, payment| order * 10 + payment, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -141,11 +142,11 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let alarms = builder.stream::<String, i64>("in");
     /// let readings = builder.stream::<String, i64>("readings");
     /// // What was measured between a minute and ten seconds before the alarm.
-    /// let windows = JoinWindows::of(minutes(1)).ends_before(seconds(10));
+    /// let windows = JoinWindows::of(minutes(1)).ends_before(seconds(10)).grace(seconds(0));
     /// alarms.join_stream(&readings, |_, reading| *reading, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -167,11 +168,11 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let starts = builder.stream::<String, i64>("in");
     /// let readings = builder.stream::<String, i64>("readings");
     /// // What is measured between ten seconds and a minute after the start of a machine.
-    /// let windows = JoinWindows::of(minutes(1)).starts_after(seconds(10));
+    /// let windows = JoinWindows::of(minutes(1)).starts_after(seconds(10)).grace(seconds(0));
     /// starts.join_stream(&readings, |_, reading| *reading, windows).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -193,7 +194,7 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let views = builder.stream::<String, i64>("in");
     /// let clicks = builder.stream::<String, i64>("clicks");
     /// let windows = JoinWindows::of(seconds(10)).grace(minutes(5));

@@ -98,8 +98,8 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10)).advance_by(seconds(20)); // what of the records between?
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).advance_by(seconds(20)).grace(seconds(0)); // leaves gaps
     /// let problem = windows.problem().ok_or("none")?;
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
     /// assert!(builder.build().is_err_and(|e| e.to_string().contains(&problem)));

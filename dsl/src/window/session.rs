@@ -8,7 +8,7 @@ use super::{StatesGrace, whole_millis};
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let visits = SessionWindows::of(millis(10)).grace(millis(100));
 /// builder.stream::<String, i64>("in").group_by_key().windowed_by(visits).count_with("visits");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -33,9 +33,9 @@ impl SessionWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("visits").retention(hours(2));
-    /// let visits = SessionWindows::of(minutes(30));
+    /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(visits).count_with(kept);
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -65,7 +65,7 @@ impl SessionWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let visits = SessionWindows::of(seconds(10)).grace(minutes(1));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(visits).count_with("visits");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

@@ -8,7 +8,7 @@ use super::{StatesGrace, whole_millis};
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let windows = SlidingWindows::of(millis(10)).grace(millis(100));
 /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -36,8 +36,8 @@ impl SlidingWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = SlidingWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = SlidingWindows::of(seconds(10)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -63,7 +63,7 @@ impl SlidingWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let windows = SlidingWindows::of(seconds(10)).grace(seconds(5));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

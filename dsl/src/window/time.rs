@@ -32,9 +32,10 @@ impl TimeWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("per-minute").retention(hours(1));
-    /// builder.stream::<String, i64>("in").group_by_key().windowed_by(TimeWindows::of(minutes(1))).count_with(kept);
+    /// let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
+    /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with(kept);
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// for time in [5_000, 59_999, 60_000] {
@@ -61,8 +62,8 @@ impl TimeWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let last_ten_minutes = TimeWindows::of(minutes(10)).advance_by(minutes(5));
+    /// let builder = StreamsBuilder::exact();
+    /// let last_ten_minutes = TimeWindows::of(minutes(10)).advance_by(minutes(5)).grace(seconds(0));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(last_ten_minutes).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -84,7 +85,7 @@ impl TimeWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(5));
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

@@ -5,7 +5,7 @@ use super::{Window, Windows};
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let since = UnlimitedWindows::of().start_on(1_000);
 /// builder.stream::<String, i64>("in").group_by_key().windowed_by(since).count_with("counts");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -28,7 +28,7 @@ impl UnlimitedWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(UnlimitedWindows::of()).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
@@ -48,7 +48,7 @@ impl UnlimitedWindows {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let since_the_launch = UnlimitedWindows::of().start_on(5_000);
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(since_the_launch).count_with("counts");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

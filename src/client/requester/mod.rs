@@ -36,7 +36,7 @@ use crate::{
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.requests::<String, i64>("payments", "counts").group_by_key().count().to_stream().reply();
 /// let cluster = MemoryCluster::new();
 /// cluster.create_topics(&["payments", "counts"], 3)?;
@@ -163,6 +163,7 @@ pub struct Request<K, V, R> {
     message: Result<Message>,
     id: Option<Vec<u8>>,
 }
+millstream_dsl::opaque_debug!(Request<K, V, R>);
 
 impl<K, V, R> Request<K, V, R> {
     /// Sets an idempotency ID of 1 to 256 bytes. Any process can then repeat the request with the same key and ID: it

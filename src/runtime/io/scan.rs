@@ -46,6 +46,7 @@ pub struct ScanBatch {
     pub offset_count: u64,
     end: i64,
 }
+millstream_dsl::opaque_debug!(ScanBatch);
 
 impl ScanBatch {
     /// Fetches from an assigned partition, and advances the start of `range`. Returns `None` if nothing has arrived.
@@ -193,6 +194,7 @@ pub struct BlockingScan {
     /// The delays that do not count towards the timeout of a read. Default: none.
     pub throttling: Throttling,
 }
+millstream_dsl::opaque_debug!(BlockingScan);
 
 impl BlockingScan {
     /// Creates the consumer with `open`.

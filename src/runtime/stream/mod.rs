@@ -278,7 +278,7 @@ impl StreamThread {
                 ToThread::Lost => {
                     tracing::warn!(
                         thread = self.cx.index,
-                        "tasks were lost in a rebalance and belong to somebody else; closing them without a commit"
+                        "tasks were lost in a rebalance, and other members may own them; closing them without a commit"
                     );
                     let is_writing = self.output.is_writing();
                     self.tasks.close_all(false);

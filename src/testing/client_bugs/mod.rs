@@ -23,6 +23,7 @@ use crate::{
 pub struct Mistaken<C> {
     cluster: C,
 }
+millstream_dsl::opaque_debug!(Mistaken<C>);
 
 impl<C: Cluster> Mistaken<C> {
     /// Wraps a cluster.

@@ -22,6 +22,7 @@ pub struct MemoryDisk {
     process_id: Arc<str>,
     inner: Arc<Mutex<Inner>>,
 }
+millstream_record::opaque_debug!(MemoryDisk);
 
 #[derive(Default)]
 struct Inner {
@@ -33,6 +34,7 @@ struct Inner {
 
 /// A snapshot of a simulated disk.
 pub struct DiskCopy(BTreeMap<String, Files>);
+millstream_record::opaque_debug!(DiskCopy);
 
 #[derive(Clone)]
 struct Files {

@@ -16,6 +16,7 @@ use crate::database::rocksdb::{Budget, RocksDatabase};
 pub struct StateEngine {
     inner: Arc<Inner>,
 }
+millstream_record::opaque_debug!(StateEngine);
 
 #[derive(Default)]
 struct Inner {

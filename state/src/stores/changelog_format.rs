@@ -5,6 +5,7 @@ use crate::{ChangelogRecord, StoreKind, format::suffix_bytes, rows::segments::Se
 /// The changelog records of one kind of store.
 #[derive(Clone, Copy)]
 pub struct ChangelogFormat<'a>(pub &'a StoreKind);
+millstream_record::opaque_debug!(ChangelogFormat<'a>);
 
 impl ChangelogFormat<'_> {
     /// Returns the record key in the changelog key `logged`, without the suffix that a window or session store appends.

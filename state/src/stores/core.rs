@@ -37,6 +37,7 @@ pub struct CachedUpdate<'a> {
     /// as a dropped record.
     pub kept: bool,
 }
+millstream_record::opaque_debug!(CachedUpdate<'a>);
 
 /// The steps of a record cache flush that differ between store types.
 pub(crate) trait CacheFlushTarget {

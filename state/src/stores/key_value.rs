@@ -14,6 +14,7 @@ pub struct KeyValueStore {
     timestamped: bool,
     max_entries: Option<usize>,
 }
+millstream_record::opaque_debug!(KeyValueStore);
 
 impl KeyValueStore {
     pub(crate) fn new(core: Rc<Core>) -> Self {
@@ -242,6 +243,7 @@ pub struct Row {
 pub struct Rows {
     scan: Scan,
 }
+millstream_record::opaque_debug!(Rows);
 
 impl Iterator for Rows {
     type Item = Result<Row>;

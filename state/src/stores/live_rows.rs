@@ -24,6 +24,7 @@ pub struct LiveRows<T> {
     max_timestamp_ms: i64,
     max_rows: usize,
 }
+millstream_record::opaque_debug!(LiveRows<T>);
 
 impl<T> LiveRows<T> {
     /// Creates an empty tracker for a store of this kind.

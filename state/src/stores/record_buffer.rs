@@ -26,6 +26,7 @@ pub struct Waited<'a> {
     /// The record's origin and timestamp.
     pub context: &'a RecordContext,
 }
+millstream_record::opaque_debug!(Waited<'a>);
 
 /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
 #[derive(Clone, Copy)]
@@ -42,6 +43,7 @@ pub struct RecordBuffer {
     /// Reused buffers for the row key and the row.
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
+millstream_record::opaque_debug!(RecordBuffer);
 
 impl RecordBuffer {
     pub(crate) fn new(core: Rc<Core>) -> Self {

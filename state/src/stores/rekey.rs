@@ -30,6 +30,7 @@ pub struct StoredKey {
     prefix: Vec<u8>,
     suffix: Vec<u8>,
 }
+millstream_record::opaque_debug!(StoredKey);
 
 impl StoredKey {
     fn row_key(&self, key: &[u8]) -> Vec<u8> {
@@ -52,6 +53,7 @@ pub struct Rekeying {
     pub(super) core: Rc<Core>,
     last_key: Option<Box<[u8]>>,
 }
+millstream_record::opaque_debug!(Rekeying);
 
 impl Rekeying {
     pub(crate) fn new(core: Rc<Core>) -> Self {

@@ -31,6 +31,7 @@ pub struct SessionStore {
     core: Rc<Core>,
     segments: Segments,
 }
+millstream_record::opaque_debug!(SessionStore);
 
 impl SessionStore {
     pub(crate) fn new(core: Rc<Core>, segments: Segments) -> Self {
@@ -257,6 +258,7 @@ pub struct SessionRows {
     /// All rows, if the result order differs from the scan order.
     sorted: Option<std::vec::IntoIter<Result<SessionRow>>>,
 }
+millstream_record::opaque_debug!(SessionRows);
 
 impl SessionRows {
     /// Sorts like Kafka Streams' in-memory store: by end, then key, then descending start.

@@ -106,6 +106,7 @@ pub struct WindowStore {
     retain_duplicates: bool,
     order: Cell<RowOrder>,
 }
+millstream_record::opaque_debug!(WindowStore);
 
 /// The order of multi-key scans. The rows of one key are always ordered by window start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -621,6 +622,7 @@ pub struct WindowRows {
     to: i64,
     sorted: Option<std::vec::IntoIter<Result<WindowRow>>>,
 }
+millstream_record::opaque_debug!(WindowRows);
 
 impl WindowRows {
     /// Reads all rows and sorts them by start and then key.

@@ -48,6 +48,7 @@ pub struct TaskDatabase {
     /// The exclusive lock on the task. It is `None` for a read-only view.
     _lock: Option<TaskLock>,
 }
+millstream_record::opaque_debug!(TaskDatabase);
 
 impl StateEngine {
     /// Opens the task's database with these stores.

@@ -32,6 +32,7 @@ pub struct GlobalReader {
     rows: [MakeReader; 2],
     shared: Arc<PublishedStores>,
 }
+millstream_record::opaque_debug!(GlobalReader);
 
 impl GlobalReader {
     pub(crate) fn len(&self) -> usize {
@@ -66,6 +67,7 @@ pub struct GlobalState {
     positions: [Rc<KeyValueStore>; 2],
     shared: Arc<PublishedStores>,
 }
+millstream_record::opaque_debug!(GlobalState);
 
 impl GlobalState {
     /// Opens the database of these stores. A corrupt database is wiped, and then reloaded from the source topics.

@@ -87,12 +87,14 @@ pub struct TaskOptions<'a> {
     /// The global stores, which the task reads by name.
     pub globals: Option<&'a GlobalReader>,
 }
+millstream_record::opaque_debug!(TaskOptions<'a>);
 
 /// The live state of one task: database and overlay. Clones share it.
 #[derive(Clone)]
 pub struct TaskState {
     inner: Rc<Inner>,
 }
+millstream_record::opaque_debug!(TaskState);
 
 impl TaskState {
     /// Creates the live state. `cache_bytes` is the size of the task's record cache; 0 disables caching for every

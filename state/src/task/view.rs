@@ -102,6 +102,7 @@ pub enum CommittedStore {
     /// The history of each key.
     Versioned(Rc<VersionedStore>),
 }
+millstream_record::opaque_debug!(CommittedStore);
 
 impl CommittedView {
     /// Returns whether the task has not closed yet.

@@ -40,9 +40,8 @@ const TERMS: [(&str, &str); 24] = [
 ];
 
 /// Parts of released messages, simulator event names and example output that programs may compare.
-const RELEASED_TEXT: [&str; 7] = [
+const RELEASED_TEXT: [&str; 6] = [
     "is damaged",
-    "belong to somebody else",
     "somebody else's server",
     "a card of somebody else",
     "state damaged",

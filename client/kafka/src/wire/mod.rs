@@ -20,6 +20,7 @@ use crate::{
 pub struct WireClient {
     pub(crate) shared: Arc<Shared>,
 }
+millstream_record::opaque_debug!(WireClient);
 
 impl WireClient {
     /// Starts the worker thread. Connections open on first use.

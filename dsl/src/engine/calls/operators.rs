@@ -14,6 +14,7 @@ pub struct AsyncOperators {
     /// The operators in topology order.
     nodes: Rc<[AsyncOperatorNode]>,
 }
+millstream_record::opaque_debug!(AsyncOperators);
 
 impl AsyncOperators {
     pub(crate) fn new(context: Rc<TaskContext>, nodes: Rc<[AsyncOperatorNode]>) -> Self {

@@ -11,6 +11,7 @@ use super::{BoxFuture, Notify, Spawn, lock};
 
 /// An executor that polls futures only in [`run`](Self::run), and drops them when it is dropped.
 pub struct Stepped(Handle);
+millstream_record::opaque_debug!(Stepped);
 
 #[derive(Clone)]
 struct Handle {

@@ -243,6 +243,7 @@ pub struct Deadlines {
     fired_timers: Cell<u64>,
     expired_rows: Cell<u64>,
 }
+millstream_record::opaque_debug!(Deadlines);
 
 impl Deadlines {
     pub(crate) fn add(&self, mut expiry: Expiry) {

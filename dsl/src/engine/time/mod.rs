@@ -283,6 +283,7 @@ pub struct Clocks {
     calls: AsyncOperators,
     caches: Vec<TableCache>,
 }
+millstream_record::opaque_debug!(Clocks);
 
 impl Clocks {
     pub(crate) fn new(

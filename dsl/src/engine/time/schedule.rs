@@ -74,6 +74,7 @@ pub struct DueUntil {
     /// No future record may have a lower stamp.
     pub limit: Stamp,
 }
+millstream_record::opaque_debug!(DueUntil);
 
 /// Selects operators by the source of their input.
 #[derive(Clone, Copy)]

@@ -66,7 +66,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// let score = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value * 10) };
     /// stream.map_values_async(score, Async::named("score").concurrency(256).retries(3)).to("out");
@@ -95,7 +95,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// let owner = |call: Call<String, i64>| async move { Ok::<_, BoxError>((call.key.to_uppercase(), call.value)) };
     /// stream.map_async(owner, Async::named("owner")).to("out");
@@ -135,7 +135,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// let (sender, published) = std::sync::mpsc::channel();
     /// stream.for_each_async(move |call| std::future::ready(sender.send(call.value)), Async::named("publish"));
@@ -162,7 +162,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// async fn score(batch: Vec<Call<String, i64>>) -> Result<Vec<Result<i64, BoxError>>, BoxError> {
     ///     Ok(batch.iter().map(|call| Ok(call.value * 10)).collect())
@@ -204,7 +204,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
     /// struct Total;
     /// #[async_trait]

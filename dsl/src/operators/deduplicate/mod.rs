@@ -55,7 +55,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // Payments with the same number are duplicates.
     /// builder.stream::<String, i64>("payments").deduplicate(|_card, number| *number, minutes(10)).to("once");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -81,7 +81,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let once = builder.stream::<String, i64>("in").deduplicate_with(|_, n| *n, hours(1), "once");
     /// once.to("out");
     /// assert!(builder.build()?.describe().contains("once-store"));

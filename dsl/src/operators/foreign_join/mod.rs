@@ -39,7 +39,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.table::<i64, String>("orders"); // order to customer
     /// let customers = builder.table::<String, String>("customers");
     /// orders
@@ -80,7 +80,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let visits = builder.table::<String, i64>("visits"); // `page/user`
     /// let pages = builder.table::<String, String>("pages");
     /// visits
@@ -127,7 +127,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// # use millstream_dsl::testing::millstream;
     /// # use millstream_dsl::testing::Runner;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let left = builder.table::<String, String>("left");
     /// let right = builder.table::<i64, i64>("right");
     /// left.try_join_on_with(
@@ -178,7 +178,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.table::<i64, String>("orders");
     /// let customers = builder.table::<String, String>("customers");
     /// orders
@@ -216,7 +216,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let left = builder.table::<i64, String>("left");
     /// let right = builder.table::<i64, String>("right");
     /// left.left_join_on_with(
@@ -262,7 +262,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let left = builder.table::<String, String>("left");
     /// let right = builder.table::<i64, i64>("right");
     /// left.try_left_join_on_with(

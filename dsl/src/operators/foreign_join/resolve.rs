@@ -74,16 +74,20 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         record: &Record<'_, K, SubscriptionResponse>,
     ) -> Result<Option<(V, Hash)>, Box<ProcessError>> {
         let bytes = &mut *self.buffer.borrow_mut();
-        if self.value.is_json()
-            && let Some(found) = self.primary.get_json(record.key, record.key_bytes, bytes)
-            && found?.is_some()
-            && let Some(hash) = record.value.hash.filter(|hash| *hash == hash128(bytes))
-            && let Ok(row) = self.value.deserialize(bytes)
-        {
-            return Ok(Some((row, hash)));
-        }
-        let Some((row, _)) = self.primary.get(cx, record.key, record.key_bytes)? else {
-            return Ok(None);
+        let json = (self.value.is_json()).then(|| self.primary.get_json(record.key, record.key_bytes, bytes));
+        let stored = match json.flatten().transpose()? {
+            Some(None) => return Ok(None),
+            Some(Some(_)) => self.value.deserialize(bytes).ok(),
+            None => None,
+        };
+        let row = match stored {
+            Some(row) if record.value.hash == Some(hash128(bytes)) => return Ok(Some(row).zip(record.value.hash)),
+            Some(row) => row,
+            // The getter also reports a row that cannot be deserialized, with the name of its store.
+            None => match self.primary.get(cx, record.key, record.key_bytes)? {
+                Some((row, _)) => row,
+                None => return Ok(None),
+            },
         };
         write(&*self.value, &row, bytes).map_err(|e| faults::write("value", &self.node, e))?;
         Ok(Some((row, hash128(bytes))))

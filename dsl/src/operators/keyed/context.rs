@@ -55,13 +55,14 @@ pub struct KeyedContext<'a, K, O> {
     pub(super) wall_clock_ms: i64,
     pub(super) effects: &'a mut PendingEffects<O>,
 }
+millstream_record::opaque_debug!(KeyedContext<'a, K, O> { timestamp });
 
 impl<'a, K, O> KeyedContext<'a, K, O> {
     /// Returns the key.
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// stream.process_keyed("k", |_: &mut i64, _, out| out.emit(out.key().len() as i64)).to("out");
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -77,7 +78,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// stream.process_keyed("k", |_: &mut i64, _, out| out.emit(out.timestamp())).to("out");
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -114,7 +115,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// stream.process_keyed("k", |_: &mut i64, _, out| out.emit(out.wall_clock_ms())).to("out");
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -130,7 +131,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// stream.process_keyed("k", |_: &mut i64, _, out| out.emit(1i64)).to("out");
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -146,7 +147,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let fired = stream.process_keyed("k", |_: &mut i64, event, out| match event {
     ///     KeyedEvent::Record(_) => out.timer_in("later", seconds(1)),
@@ -168,7 +169,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let fired = stream.process_keyed("k", |_: &mut i64, event, out| match event {
     ///     KeyedEvent::Record(_) => out.set_timer("later", At::StreamTime(700)),
@@ -189,7 +190,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let fired = stream.process_keyed("k", |_: &mut i64, event, out| match event {
     ///     KeyedEvent::Record(0) => out.cancel_timer("later"),

@@ -19,6 +19,7 @@ use crate::{
 };
 
 /// The options of [`KStream::process_keyed`]. `V` is the type of the state.
+#[derive(Clone)]
 pub struct Keyed<K, V> {
     name: Arc<str>,
     key: Option<SharedSerde<K>>,
@@ -26,6 +27,7 @@ pub struct Keyed<K, V> {
     ttl: Option<Ttl>,
     in_memory: bool,
 }
+millstream_record::opaque_debug!(Keyed < K, V > { name });
 
 serde_options!(Keyed);
 
@@ -40,7 +42,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let _: KStream<_, ()> = stream.process_keyed(Keyed::named("calls"), |n: &mut i64, _, _| *n += 1);
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -63,7 +65,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let _: KStream<_, ()> = stream.process_keyed(Keyed::named("calls").ttl(seconds(1)), |n: &mut i64, _, _| *n += 1);
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -82,7 +84,8 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::WallClock);
     /// # let stream = builder.stream::<String, i64>("in");
     /// let _: KStream<_, ()> = stream.process_keyed(Keyed::named("calls").ttl_by_clock(days(1)), |n: &mut i64, _, _| *n += 1);
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -102,7 +105,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let _: KStream<_, ()> = stream.process_keyed(Keyed::named("calls").in_memory(), |n: &mut i64, _, _| *n += 1);
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -159,7 +162,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let amounts = builder.stream::<String, i64>("in");
     /// let totals = amounts.process_keyed("totals", |total: &mut i64, event, out| match event {
     ///     KeyedEvent::Record(amount) => {
@@ -194,7 +197,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
-    /// # let builder = StreamsBuilder::new();
+    /// # let builder = StreamsBuilder::exact();
     /// # let stream = builder.stream::<String, i64>("in");
     /// let _: KStream<_, ()> = stream.try_process_keyed("k", |_: &mut i64, _, _| Err("rejected".into()));
     /// # let driver = TopologyTestDriver::new(&builder.build()?)?;

@@ -131,7 +131,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let payments = builder.requests::<String, i64>("payments", "totals");
     /// payments.group_by_key().reduce(|sum, cents| sum + cents).to_stream().reply();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -277,7 +277,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.requests::<String, i64>("payments", "verdicts").map_values(|cents| *cents < 100).reply();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// assert!(driver.request::<String, i64, bool>("payments", "id", "card", 5)?);
@@ -309,7 +309,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.requests::<String, i64>("numbers", "pairs").map_values(|n| (*n, -n)).reply_with(json());
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// assert_eq!(driver.request::<String, i64, String>("numbers", "id", "key", 5)?, "[5,-5]");

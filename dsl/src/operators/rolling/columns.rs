@@ -172,7 +172,7 @@ impl Plan {
 /// # use millstream_dsl::json_serde;
 /// json_serde!(Row);
 ///
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let mut features = Rolling::<i64>::named("card");
 /// features.mean("spent", [days(7)], |cents| *cents);
 /// let cards = builder.stream::<String, i64>("payments").group_by_key();
@@ -270,7 +270,7 @@ impl Topology {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// features.min("cents", [days(1)], |cents| *cents);
     /// builder.stream::<String, i64>("in").group_by_key().rolling(features, |_, r| r.columns()).to("out");
     /// assert_eq!(builder.build()?.feature_columns().get("card_cents_1d"), Some(0.0));

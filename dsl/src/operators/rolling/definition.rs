@@ -117,6 +117,7 @@ pub struct Rolling<V> {
     /// The settings of the features' serdes, which exist before it is known whether the topology is exact.
     pub(super) checks: Vec<Arc<Checks>>,
 }
+millstream_record::opaque_debug!(Rolling<V>);
 
 impl<V: 'static> Rolling<V> {
     /// Starts a definition. The operator and its store get this name.

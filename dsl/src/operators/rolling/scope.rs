@@ -12,7 +12,7 @@ use crate::window::whole_millis;
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+/// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
 /// let [others] = features.without_current().sum("others", [seconds(2)], |cents| *cents);
 /// let [earlier] = features.open_start().delayed(seconds(1)).sum("earlier", [seconds(1)], |cents| *cents);
 /// let cards = builder.stream::<String, i64>("payments").group_by_key();
@@ -29,6 +29,7 @@ pub struct FeatureScope<'a, V> {
     rolling: &'a mut Rolling<V>,
     outer: Frame,
 }
+millstream_record::opaque_debug!(FeatureScope<'a, V>);
 
 impl<V> Rolling<V> {
     /// Leaves each record out of its own result, as SQL's `EXCLUDE CURRENT ROW`. It still counts for later records.

@@ -57,7 +57,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let sold = builder.table::<String, i64>("sold");
     /// let best = sold.top_n("best", 1, |_, _| "all".to_owned(), |sold| *sold).queryable();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

@@ -74,7 +74,7 @@ impl Top {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let clicks = StreamsBuilder::new().stream::<i64, i64>("clicks").group_by_key();
+    /// let clicks = StreamsBuilder::exact().stream::<i64, i64>("clicks").group_by_key();
     /// let top = clicks.top_values(Top::named("top", 20), |item| (*item, 1_i64));
     /// assert_eq!(top.queryable_store_name(), Some("top"));
     /// ```
@@ -93,7 +93,7 @@ impl Top {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<i64, i64>("clicks").group_by_key();
     /// let top = clicks.top_values(Top::named("top", 2).half_life(seconds(1)), |item| (*item, 1.0)).queryable();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -113,7 +113,7 @@ impl Top {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<i64, i64>("clicks").group_by_key();
     /// let top = clicks.top_values(Top::named("top", 2).horizon(seconds(2)), |item| (*item, 1.0)).queryable();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -133,7 +133,7 @@ impl Top {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<i64, i64>("clicks").group_by_key();
     /// let top = clicks.top_values(Top::named("top", 2).ttl(seconds(2)), |item| (*item, 1.0)).queryable();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;

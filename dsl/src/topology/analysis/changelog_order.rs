@@ -20,6 +20,7 @@ pub struct ChangelogOrder {
     has_timers: bool,
     affected_stores: Option<Vec<Arc<str>>>,
 }
+millstream_record::opaque_debug!(ChangelogOrder);
 
 impl ChangelogOrder {
     /// Returns `None` if the store's changes can be logged immediately.

@@ -31,6 +31,7 @@ pub struct KeyRoute {
     pub topic: String,
     route: Arc<Route>,
 }
+millstream_record::opaque_debug!(KeyRoute);
 
 impl KeyRoute {
     /// Returns the route with the full name of its topic. Returns `None` for a topic in `by_input_key`. Such a topic is

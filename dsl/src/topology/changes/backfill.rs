@@ -37,6 +37,7 @@ pub struct BackfillPlan {
     /// An error for each operator that could miss rows or count them twice.
     pub obstacles: Vec<ProcessError>,
 }
+millstream_record::opaque_debug!(BackfillPlan);
 
 struct Planner<'a> {
     data: &'a TopologyData,

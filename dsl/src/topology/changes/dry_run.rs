@@ -18,6 +18,7 @@ pub struct CommittedTask {
     /// The stores that have rows.
     pub filled: BTreeSet<Arc<str>>,
 }
+millstream_record::opaque_debug!(CommittedTask);
 
 /// Returns the first operator that any of `tasks` would back-fill, and the obstacles of the first task that has any.
 /// `replayed` lists the stores that can be restored from their source topics.

@@ -82,6 +82,7 @@ pub enum Destination {
     /// The record's key does not hash to its old partition, so its new partition is unknown.
     Misplaced,
 }
+millstream_record::opaque_debug!(Destination);
 
 /// Rows that a move computes instead of copying. Maps the new partition and the row's key to the row's value.
 pub type DerivedRows = BTreeMap<(i32, Vec<u8>), Vec<u8>>;
@@ -159,6 +160,7 @@ pub struct StoreMove {
     /// position* that says which rows have been emitted.
     pub has_emit_position: bool,
 }
+millstream_record::opaque_debug!(StoreMove);
 
 /// The clock of an operator that delays results. A move can merge several old tasks, which advances the clocks of the
 /// slower tasks. If the clocks advance by more than `tolerance_ms`, the delayed results would be late, and so lost.
@@ -167,6 +169,7 @@ pub struct CoupledClock {
     pub id: String,
     pub tolerance_ms: i64,
 }
+millstream_record::opaque_debug!(CoupledClock);
 
 /// Plans the move of a store. Returns `None` if nothing has to be copied. `growths` has an entry for each sub-topology.
 pub fn store_move(

@@ -30,6 +30,7 @@ pub struct StoreKeys {
     codec: Arc<dyn KeyCodec>,
     route: Option<KeyRoute>,
 }
+millstream_record::opaque_debug!(StoreKeys);
 
 impl StoreKeys {
     /// Returns the current encoding of a stored key.

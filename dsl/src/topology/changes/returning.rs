@@ -20,6 +20,7 @@ pub struct OutdatedEntries {
     /// The IDs of outdated clocks. The clocks of windows are never outdated, because closed windows stay closed.
     pub clocks: Vec<String>,
 }
+millstream_record::opaque_debug!(OutdatedEntries);
 
 impl OutdatedEntries {
     /// Removes the marks from the named entries of an offset.

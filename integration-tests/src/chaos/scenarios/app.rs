@@ -138,7 +138,7 @@ fn zombie(s: &mut Execution<'_>) -> ChaosResult {
 
 fn task_losses(log: &std::path::Path) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
-    let words = ["belong to somebody else", "Migrated"];
+    let words = ["tasks were lost in a rebalance", "Migrated"];
     text.lines()
         .filter(|line| words.iter().any(|w| line.contains(w)))
         .count()

@@ -53,6 +53,7 @@ pub struct Evicted<'a> {
     /// The context of the input record that caused the newest update.
     pub context: &'a RecordContext,
 }
+millstream_record::opaque_debug!(Evicted<'a>);
 
 #[derive(Clone, Copy)]
 struct BufferSummary {
@@ -125,6 +126,7 @@ pub struct SuppressBuffer {
     buffers: RefCell<Buffers>,
     format: Headers,
 }
+millstream_record::opaque_debug!(SuppressBuffer);
 
 impl SuppressBuffer {
     pub(crate) fn new(core: Rc<Core>) -> Self {

@@ -91,6 +91,7 @@ pub struct VersionedStore {
     keeps_newest_versions: Cell<bool>,
     withdraws_later_versions: Cell<bool>,
 }
+millstream_record::opaque_debug!(VersionedStore);
 
 /// The progress of reclaiming deletion markers. Discarding uncommitted writes brings markers back, so it is then reset.
 #[derive(Default)]

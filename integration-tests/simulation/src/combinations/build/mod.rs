@@ -115,7 +115,7 @@ pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: 
     }
     match (plan.counter, built.first()) {
         (Some(counter), Some(BuiltNode::Stream(stream))) => counter.add_to(stream),
-        (Some(counter), Some(BuiltNode::Table(table))) => counter.add_to(&table.to_stream().map_values(|_| 0)),
+        (Some(counter), Some(BuiltNode::Table(table))) => counter.add_to(&table.updates()),
         _ => {}
     }
     Ok(builder)
