@@ -90,7 +90,7 @@ impl From<ProducedRef<'_>> for ProducedRecord {
 /// assert_eq!(driver.produced().len(), 9, "repartitioned, logged and written");
 /// let mut topics = Vec::new();
 /// driver.for_each_produced(|record| topics.push(record.topic.to_owned()));
-/// assert_eq!(topics[0], "app-counts-repartition");
+/// assert_eq!(topics[0], "app-ordered-counts-repartition");
 /// driver.clear_produced();
 /// driver.on_output("out", |record| assert_eq!(record.key, Some(&b"b"[..])));
 /// driver.pipe_bytes("words", Some(b"line"), Some(b"b"), 40, &Headers::new())?;

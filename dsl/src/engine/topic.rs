@@ -95,7 +95,7 @@ impl TopicRef {
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
     /// let topology = builder.build()?;
     /// let names: Vec<String> = topology.subtopologies().iter().map(|s| s.sources[0].full_name("shop")).collect();
-    /// assert_eq!(names, ["in", "shop-spread-repartition"]);
+    /// assert_eq!(names, ["in", "shop-ordered-spread-repartition"]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn full_name(&self, application_id: &str) -> String {
@@ -113,7 +113,7 @@ impl TopicRef {
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
     /// let topology = builder.build()?;
     /// let names: Vec<&str> = topology.subtopologies().iter().map(|s| &**s.sources[0].name()).collect();
-    /// assert_eq!(names, ["in", "spread-repartition"]);
+    /// assert_eq!(names, ["in", "ordered-spread-repartition"]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn name(&self) -> &Arc<str> {
@@ -127,7 +127,7 @@ impl TopicRef {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::exact();
+    /// let builder = StreamsBuilder::new(); // an exact topology cannot read a pattern
     /// builder.stream::<String, i64>(Consumed::pattern("orders-.*")).to("out");
     /// let topology = builder.build()?;
     /// assert!(topology.subtopologies()[0].sources[0].is_pattern());

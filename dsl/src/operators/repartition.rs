@@ -479,7 +479,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// let stream = builder.stream::<String, i64>("in");
     /// stream.repartition_with(Repartitioned::named("by-key").partitions(8)).to("out");
     /// let topology = builder.build()?;
-    /// assert_eq!(topology.subtopologies()[1].sources[0].full_name("app"), "app-by-key-repartition");
+    /// assert_eq!(topology.subtopologies()[1].sources[0].full_name("app"), "app-ordered-by-key-repartition");
     /// # Ok::<(), BuildError>(())
     /// ```
     #[must_use]

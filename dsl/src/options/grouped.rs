@@ -47,8 +47,8 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Names the repartition topic, if one is needed: `<application>-<name>-repartition`. A generated name contains a
-    /// number that changes with the topology.
+    /// Names the repartition topic, if one is needed: `<application>-<name>-repartition`, with `ordered-` before the
+    /// name in an exact or ordered topology. A generated name contains a number that changes with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -59,7 +59,7 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// input.pipe("a", 7)?;
-    /// assert_eq!(driver.produced_to("app-by-amount-repartition").len(), 1);
+    /// assert_eq!(driver.produced_to("app-ordered-by-amount-repartition").len(), 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "as")]

@@ -65,7 +65,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// tea.join_with(&prices, |_, n, price| n * price, Joined::named("at-its-price")).to("out");
     /// let text = builder.build()?.describe();
     /// assert!(text.contains("Processor: at-its-price (stores: ["));
-    /// assert!(text.contains("(topic: at-its-price-repartition)"));
+    /// assert!(text.contains("(topic: ordered-at-its-price-repartition)"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "as")]

@@ -79,6 +79,7 @@ impl BufferConfig<Eager> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
     /// let two = Suppressed::until_time_limit(hours(1), BufferConfig::max_records(2));
     /// builder.table::<String, i64>("in").suppress(two).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -100,6 +101,7 @@ impl BufferConfig<Eager> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
     /// let small = Suppressed::until_time_limit(hours(1), BufferConfig::max_bytes(60));
     /// builder.table::<String, i64>("in").suppress(small).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -228,6 +230,7 @@ impl<F> BufferConfig<F> {
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
     /// let strict = BufferConfig::unbounded().with_max_records(1);
     /// let eager = Suppressed::until_time_limit(hours(1), strict.emit_early_when_full());
     /// builder.table::<String, i64>("in").suppress(eager).to_stream().to("out");
@@ -294,8 +297,8 @@ impl<F> BufferConfig<F> {
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
-/// builder.accept(Risk::LostState);
-/// let buffer = BufferConfig::max_records(2).with_max_bytes(1 << 20).emit_early_when_full().logging(false);
+/// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
+/// let buffer = BufferConfig::max_records(2).with_max_bytes(1 << 20).emit_early_when_full();
 /// let last = Suppressed::until_time_limit(seconds(1), buffer).named("last");
 /// builder.table::<String, i64>("in").suppress(last).to_stream().to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -378,7 +381,8 @@ impl<K> Suppressed<K> {
     /// for (n, time) in [(1, 0), (2, 4_000), (3, 8_000), (4, 10_000)] {
     ///     input.at_ms(time).pipe("a", n)?;
     /// }
-    /// assert_eq!(driver.output("out", StringSerde, OptionSerde::new(I64Serde))?.read_values()?, [Some(4)]);
+    /// // The delay ends at 10 s, before the fourth update is processed.
+    /// assert_eq!(driver.output("out", StringSerde, OptionSerde::new(I64Serde))?.read_values()?, [Some(3)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "untilTimeLimit")]

@@ -67,7 +67,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// let customers = builder.table::<i64, String>("customers");
     /// orders.join_on_with(&customers, customer, name, TableJoined::named("names"), Materialized::new());
     /// let text = builder.build()?.describe();
-    /// assert!(text.contains("(topic: names-subscription-registration-topic)"), "{text}");
+    /// assert!(text.contains("(topic: ordered-names-subscription-registration-topic)"), "{text}");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "as")]

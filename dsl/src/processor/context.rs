@@ -84,7 +84,6 @@ impl Schedule {
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::Runner;
     /// use millstream::prelude::*;
     /// # #[derive(Default)]
     /// # struct Thrice(Option<Schedule>, i64);
@@ -112,11 +111,11 @@ impl Schedule {
     /// # let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::WallClock);
     /// # builder.stream::<String, i64>("in").process(Thrice::default).to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
-    /// for second in 1..10 {
-    ///     runner.graph().advance_wall_clock(second * 1_000)?;
+    /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// for _ in 1..10 {
+    ///     driver.advance_wall_clock(seconds(1))?;
     /// }
-    /// assert_eq!(runner.read::<String, i64>("out").len(), 3);
+    /// assert_eq!(driver.read::<String, i64>("out")?.len(), 3);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn cancel(&self) {
@@ -126,7 +125,6 @@ impl Schedule {
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::Runner;
     /// use millstream::prelude::*;
     /// # #[derive(Default)]
     /// # struct Two(Option<Schedule>);
@@ -153,12 +151,12 @@ impl Schedule {
     /// # let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::WallClock);
     /// # builder.stream::<String, i64>("in").process(Two::default).to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
-    /// # for second in 1..5 {
-    /// #     runner.graph().advance_wall_clock(second * 1_000)?;
+    /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// # for _ in 1..5 {
+    /// #     driver.advance_wall_clock(seconds(1))?;
     /// # }
     /// // After four seconds:
-    /// let slow = runner.read::<String, i64>("out").into_iter().filter(|(key, _)| key == "slow").count();
+    /// let slow = driver.read::<String, i64>("out")?.into_iter().filter(|(key, _)| key == "slow").count();
     /// assert_eq!(slow, 2);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -322,7 +320,6 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::Runner;
     /// use millstream::prelude::*;
     /// # struct Beats;
     /// # impl Processor<String, i64, String, i64> for Beats {
@@ -346,13 +343,12 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// # let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::WallClock);
     /// # builder.stream::<String, i64>("in").process(|| Beats).to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
-    /// # runner.pipe("in", "a".to_owned(), 1i64)?;
-    /// # for now in [500, 1_000, 2_000] {
-    /// #     runner.graph().advance_wall_clock(now)?;
+    /// # let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// # for _ in 0..2 {
+    /// #     driver.advance_wall_clock(seconds(1))?;
     /// # }
     /// // After two seconds:
-    /// assert_eq!(runner.read::<String, i64>("out"), [("beat".to_owned(), 1_000), ("beat".to_owned(), 2_000)]);
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("beat".to_owned(), 1_000), ("beat".to_owned(), 2_000)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[track_caller]

@@ -14,7 +14,7 @@ impl<K, V> Consumed<K, V> {
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = Consumed::<String, i64>::topic("clicks").on_error(LogAndContinue).dead_letters("bad-clicks");
-    /// builder.stream(clicks).to("out");
+    /// builder.stream(clicks).to("good-clicks");
     /// builder.stream::<String, i64>("payments").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("clicks", StringSerde, StringSerde)?.pipe("a", "no number")?;

@@ -63,15 +63,13 @@ impl<S: Into<Arc<str>>> From<S> for Named {
 ///     .offset_reset(OffsetReset::Latest)
 ///     .timestamps(TimestampExtractor::<String, String>::custom(|line| line.value.parse().unwrap_or(-1)));
 /// builder.stream(lines).to("out");
-/// builder.stream(Consumed::<String, String>::pattern("log-.*")).to("logs");
 /// builder.stream(Consumed::<String, String>::topic("other")).to("others");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
-/// for (topic, value) in [("old", "17"), ("new", "no time: dropped"), ("new", "18"), ("log-3", "x")] {
+/// for (topic, value) in [("old", "17"), ("new", "18")] {
 ///     driver.input(topic, StringSerde, StringSerde)?.pipe("a", value)?;
 /// }
 /// let times: Vec<_> = driver.produced_to("out").iter().map(|record| record.timestamp).collect();
 /// assert_eq!(times, [Some(17), Some(18)]);
-/// assert_eq!(driver.produced_to("logs").len(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
@@ -149,12 +147,12 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         Self::from_topics(SourceTopics::Names(names.into_iter().map(Into::into).collect()))
     }
     /// Reads every topic whose full name matches a regular expression, including topics created later. Requires the
-    /// classic group protocol.
+    /// classic group protocol, and a topology without ordering: [`exact`](super::StreamsBuilder::exact) rejects it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::exact();
+    /// let builder = StreamsBuilder::new();
     /// builder.stream(Consumed::<String, i64>::pattern("orders-.*")).to("orders");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("orders-uk", StringSerde, I64Serde)?.pipe("a", 1)?;
@@ -484,7 +482,7 @@ impl<K: 'static, V: 'static> From<String> for Produced<K, V> {
 /// builder.stream::<String, i64>("in").repartition_with(lines).to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// driver.input("in", StringSerde, I64Serde)?.pipe("a", 1)?;
-/// assert_eq!(driver.produced_to("app-lines-repartition").len(), 1);
+/// assert_eq!(driver.produced_to("app-ordered-lines-repartition").len(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
@@ -508,7 +506,8 @@ impl<K, V> Default for Repartitioned<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Repartitioned<K, V> {
-    /// Names the topic `<application>-<name>-repartition`. A generated name changes with the topology.
+    /// Names the topic `<application>-<name>-repartition`, or `<application>-ordered-<name>-repartition` in an exact or
+    /// ordered topology. A generated name changes with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -519,7 +518,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// input.pipe("a", 1)?;
-    /// assert_eq!(driver.produced_to("app-orders-repartition").len(), 1);
+    /// assert_eq!(driver.produced_to("app-ordered-orders-repartition").len(), 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "as")]

@@ -305,7 +305,7 @@ impl Runner {
     /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;
     /// let topics: Vec<String> = runner.written().into_iter().map(|record| record.topic).collect();
-    /// assert_eq!(topics, ["app-spread-repartition", "out"]);
+    /// assert_eq!(topics, ["app-ordered-spread-repartition", "out"]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn written(&self) -> Vec<Written> {
