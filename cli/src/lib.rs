@@ -11,7 +11,6 @@ mod escape;
 mod failure;
 mod internal_topics;
 mod invocation;
-mod keyed_lines;
 mod lag;
 mod list;
 mod moment;
