@@ -54,7 +54,7 @@ pub(crate) struct Running {
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, String>("in").to("out");
 /// let cluster = MemoryCluster::new();
 /// cluster.create_topics(&["in", "out"], 1)?;

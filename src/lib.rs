@@ -12,10 +12,15 @@
 //!     .flat_map_values(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
 //!     .group_by(|_, word| word.clone())
 //!     .count()
-//!     .to_stream()
+//!     .updates()
 //!     .to("counts");
-//! let topology = builder.build().unwrap();
-//! assert_eq!(topology.subtopologies().len(), 2); // re-keyed records go through a repartition topic
+//! let topology = builder.build()?;
+//!
+//! // The test driver needs no broker. `KafkaStreams` runs the same topology on Kafka.
+//! let driver = TopologyTestDriver::new(&topology)?;
+//! driver.pipe("lines", None::<String>, "to be or not to be".to_owned())?;
+//! assert_eq!(driver.read::<String, i64>("counts")?.pop(), Some(("be".to_owned(), 2)));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! [`StreamsBuilder::exact`](prelude::StreamsBuilder::exact) implies exactly-once and event-time order, and `build`

@@ -11,6 +11,7 @@ mod escape;
 mod failure;
 mod internal_topics;
 mod invocation;
+mod keyed_lines;
 mod lag;
 mod list;
 mod moment;

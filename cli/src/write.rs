@@ -1,7 +1,7 @@
 //! The `write` command: sends the rows of a file to a topic.
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, builder::NonEmptyStringValueParser};
 use millstream::{
     cluster::Cluster,
     prelude::*,
@@ -14,6 +14,7 @@ use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
     escape::escape,
     failure::{Exit, Failure, Result as Outcome},
+    keyed_lines,
     moment::format_time,
     terminal::Terminal,
 };
@@ -23,8 +24,13 @@ use crate::{
 pub(crate) struct Write {
     /// The topic, which must exist.
     topic: String,
-    /// A JSON Lines or CSV file, a directory, or a quoted pattern. Each row becomes a JSON value.
+    /// A JSON Lines or CSV file, a directory, or a quoted pattern. Each row becomes a JSON value. A file of
+    /// `key:{...}` lines, as from `kcat -K:`, is sent unchanged.
     file: PathBuf,
+    /// Read each line as a key, this text and a value, as kcat does, and send both unchanged.
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with_all = ["key", "time", "text", "FileFlags"])]
+    key_delimiter: Option<String>,
     /// The column with the key, which is sent as text (default: null keys).
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
@@ -63,9 +69,10 @@ impl Write {
 
         // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
         // duplicates.
-        let (mut rows, mut expired) = (0_u64, 0_u64);
-        self.for_each_row(now, |_, _, time| {
+        let (mut rows, mut expired, mut without_key) = (0_u64, 0_u64, 0_u64);
+        self.for_each_row(now, |key, _, time| {
             rows += 1;
+            without_key += u64::from(key.is_none());
             expired += u64::from(time < retention_cutoff);
             Ok(())
         })
@@ -77,10 +84,20 @@ impl Write {
                 format_time(retention_cutoff)
             ))?;
         }
+        if without_key > 0 {
+            let advice = match self.key.is_some() || self.key_delimiter().is_some() {
+                true => "",
+                false => "; name its column with --key",
+            };
+            terminal.line(&format!(
+                "warning: {without_key} of {rows} records have no key, which tables, joins and aggregations by key \
+                 need{advice}"
+            ))?;
+        }
         self.send(cluster, now, terminal, rows)?;
         terminal.print(
             || format!("wrote {rows} records to {}\n", self.topic),
-            || json!({"topic": self.topic, "written": rows, "beyond_retention": expired}),
+            || json!({"topic": self.topic, "written": rows, "beyond_retention": expired, "without_key": without_key}),
         )
     }
 
@@ -91,7 +108,7 @@ impl Write {
         let bar = terminal.progress("writing", rows);
         self.for_each_row(now, |key, value, time| {
             bar.inc(1);
-            writer.send_at(key, value.to_string(), time).map_err(failed)
+            writer.send_at(key, value, time).map_err(failed)
         })?;
         bar.finish_and_clear();
         writer.flush().map_err(failed)
@@ -108,7 +125,17 @@ impl Write {
         input
     }
 
-    fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
+    /// Returns the delimiter if the file has the lines of kcat. Those have no columns that a flag could name.
+    fn key_delimiter(&self) -> Option<&str> {
+        let names_columns = self.key.is_some() || self.time.is_some() || !self.text.is_empty();
+        let detect = || (!names_columns && keyed_lines::starts_with_keyed_json(&self.file)).then_some(":");
+        self.key_delimiter.as_deref().or_else(detect)
+    }
+
+    fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, String, i64) -> Outcome) -> Outcome {
+        if let Some(delimiter) = self.key_delimiter() {
+            return keyed_lines::for_each_record(&self.file, delimiter, |key, value| on_row(key, value, now));
+        }
         let mut input = self.input(now);
         let invalid = |message: String| Failure::new(Exit::Usage, escape(&with_flags(&message)));
         loop {
@@ -119,7 +146,7 @@ impl Write {
                         input.position()
                     )));
                 }
-                Ok(Some(row)) => on_row(row.key, row.value.unwrap_or_default(), row.timestamp)?,
+                Ok(Some(row)) => on_row(row.key, row.value.unwrap_or_default().to_string(), row.timestamp)?,
                 Ok(None) => return Ok(()),
                 // The usual advice for a bad row is to change code. Keep only advice that names a flag.
                 Err(InputError::BadRow(error)) if with_flags(error.advice()) != error.advice() => {

@@ -1,9 +1,15 @@
 //! The input options as command-line flags, for Millstream's own programs. Not a stable interface.
-use std::path::Path;
+use std::{io::BufRead, path::Path};
 
 use serde::de::DeserializeOwned;
 
-use crate::{FileInput, Quoting, TimeUnit, format::Format};
+use crate::{FileInput, Quoting, TimeUnit, format::Format, read::text::Text};
+
+/// Opens a text file as UTF-8, whatever its encoding and compression.
+pub fn open_text(path: &Path) -> Result<Box<dyn BufRead + Send>, millstream::Error> {
+    let text = Text::open(path).map_err(|problem| problem.into_error(path.display()))?;
+    Ok(text.reader)
+}
 
 #[derive(clap::Args, Debug)]
 pub struct FileFlags {

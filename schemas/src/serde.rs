@@ -132,6 +132,7 @@ pub struct SchemaSerde<F: Format> {
     /// The subject of the first topic that the serde read.
     input_subject: OnceLock<String>,
 }
+millstream::dsl::opaque_debug!(SchemaSerde<F: Format>);
 
 type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 

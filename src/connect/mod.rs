@@ -62,7 +62,7 @@
 //! async fn main() -> Result<(), BoxError> {
 //!     let cluster = MemoryCluster::new();
 //!     cluster.create_topics(&["words", "copies"], 1)?;
-//!     let builder = StreamsBuilder::new();
+//!     let builder = StreamsBuilder::exact();
 //!     builder.stream::<String, String>("words").to("copies");
 //!     let words = SourceOptions::new(List(&["a", "b"])).key(|message| message.value.clone()).arrival_time();
 //!     let app = KafkaStreams::builder("list").source("words", words);

@@ -64,7 +64,7 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, i64>("orders").group_by_key().count_with("counts");
 /// let cluster = MemoryCluster::new();
 /// cluster.create_topics(&["orders"], 3)?;

@@ -29,7 +29,7 @@ use crate::{
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let orders = builder.stream::<String, i64>("orders").group_by_key();
 /// let total = orders.reduce(|sum, cents| sum + cents).queryable();
 ///

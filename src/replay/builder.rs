@@ -47,8 +47,7 @@ const SPARE_THREADS: usize = 4;
 /// ```
 /// use millstream::{prelude::*, replay::{MemoryInput, MemoryOutput, Replay}};
 ///
-/// let builder = StreamsBuilder::new();
-/// builder.event_time(EventTime::ordered());
+/// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, i64>("payments").group_by_key().count().to_stream().to("counts");
 ///
 /// let payments = [("ada", 5_i64, 1_000), ("bob", 7, 2_000), ("ada", 9, 3_000)];

@@ -11,12 +11,10 @@
 //! ```
 //! use millstream::{prelude::*, testing::Simulator};
 //!
-//! let builder = StreamsBuilder::new();
+//! let builder = StreamsBuilder::exact();
 //! builder.stream::<String, String>("words").group_by_key().count().to_stream().to("counts");
 //! let topology = builder.build().unwrap();
-//! let config = StreamsConfig::new("word-count")
-//!     .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-//!     .record_cache_bytes(0);
+//! let config = StreamsConfig::new("word-count").record_cache_bytes(0);
 //! let words = (0..200).map(|n| (format!("word {}", n % 20), "x".to_owned()));
 //! let simulator = Simulator::new(config, topology)
 //!     .instances(2)

@@ -102,3 +102,56 @@ fn write_joins_a_date_and_a_time() {
         "{failure}"
     );
 }
+
+#[test]
+fn write_sends_the_lines_of_kcat_unchanged() {
+    let folder = tempfile::tempdir().unwrap();
+    let expected = [
+        (None, "none"),
+        (Some("ann"), r#"{"b": 1.0, "a": "x:y"}"#),
+        (Some("bob"), "7"),
+    ]
+    .map(|(key, value)| (key.map(str::to_owned), value.to_owned()));
+    for (name, delimiter, flags) in [
+        ("a.txt", ":", vec![]),
+        ("a.jsonl", ":", vec![]),
+        ("a", "=>", vec!["-K", "=>"]),
+    ] {
+        let text = format!("\u{feff}ann{delimiter}{}\r\n\r\nbob{delimiter}7\nnone", expected[1].1);
+        let (cluster, file) = (cluster(), write_file(&folder, name, &text));
+        let output = succeed(&cluster, &[vec!["write", "lines", &file], flags].concat());
+        assert!(output.contains("1 of 3 records have no key"), "{output}");
+        assert_eq!(records(&cluster), expected, "{name}");
+    }
+}
+
+#[test]
+fn write_sends_no_line_of_kcat_if_one_is_unreadable() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let file = write_file(&folder, "a.txt", "");
+    for (line, cause) in [(b"b:caf\xe9".to_vec(), "UTF-8"), (vec![b'x'; 9 << 20], "8 MiB")] {
+        std::fs::write(&file, [&b"a:1\n"[..], &line].concat()).unwrap();
+        let failure = fail(&cluster, &["write", "lines", &file, "-K:"]);
+        assert!(
+            failure.message.contains("line 2") && failure.message.contains(cause),
+            "{failure}"
+        );
+    }
+    assert_eq!(records(&cluster), []);
+}
+
+#[test]
+fn write_says_when_rows_have_no_key() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = write_file(&folder, "a.csv", "card,n\nann,1\n,2\n");
+    let output = succeed(&cluster, &["write", "lines", &csv]);
+    assert!(
+        output.contains("2 of 2 records have no key") && output.contains("--key"),
+        "{output}"
+    );
+    let output = succeed(&cluster, &["write", "lines", &csv, "--key", "card"]);
+    assert!(
+        output.contains("1 of 2 records have no key") && !output.contains("--key"),
+        "{output}"
+    );
+}

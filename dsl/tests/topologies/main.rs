@@ -22,6 +22,7 @@ mod rolling;
 mod routes;
 mod shorthands;
 mod speed_warnings;
+mod std_traits;
 mod stores;
 mod stream_time;
 #[path = "../support/mod.rs"]

@@ -33,6 +33,7 @@ pub struct ConnectJson<T> {
     envelope: Option<Envelope>,
     marker: PhantomData<fn(T) -> T>,
 }
+millstream::dsl::opaque_debug!(ConnectJson<T>);
 
 /// Creates a serde for the records of Kafka Connect's `JsonConverter`, keys and values.
 ///

@@ -38,7 +38,7 @@ pub trait DebeziumTables {
     /// struct Person {
     ///     name: String,
     /// }
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let people = builder.debezium_table::<i64, Person>("pg.public.people", I64Serde);
     /// builder.stream::<i64, String>("visits").join(&people, |page, person| format!("{} saw {page}", person.name)).to("seen");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -76,7 +76,7 @@ impl DebeziumTables for StreamsBuilder {
 /// ```
 /// use millstream::prelude::*;
 /// use millstream_schemas::DebeziumTable;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let _people: KTable<i64, serde_json::Value> = DebeziumTable::named("people", "pg.public.people", I64Serde)
 ///     .keep_unchanged_columns()
 ///     .materialized(|store| store.caching(false))
@@ -96,6 +96,7 @@ pub struct DebeziumTable<K, R> {
     avro: Option<SharedSerde<Payload>>,
     repartitions: bool,
 }
+millstream::dsl::opaque_debug!(DebeziumTable<K, R> { topic, name });
 
 impl<K, R> DebeziumTable<K, R>
 where

@@ -30,6 +30,7 @@ pub struct RegistryBuilder {
     retry_timeout: Duration,
     timeout: Duration,
 }
+millstream::dsl::opaque_debug!(RegistryBuilder);
 
 impl RegistryBuilder {
     pub(super) fn new(addresses: &str) -> Self {

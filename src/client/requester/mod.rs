@@ -36,7 +36,7 @@ use crate::{
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// builder.requests::<String, i64>("payments", "counts").group_by_key().count().to_stream().reply();
 /// let cluster = MemoryCluster::new();
 /// cluster.create_topics(&["payments", "counts"], 3)?;
