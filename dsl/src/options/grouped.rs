@@ -10,6 +10,7 @@ pub struct Grouped<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
 }
+millstream_record::opaque_debug!(Grouped < K, V > { name });
 impl<K, V> Default for Grouped<K, V> {
     fn default() -> Self {
         Self {
@@ -34,7 +35,7 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let grouped = Grouped::<String, i64>::new().with(StringSerde, I64Serde);
     /// builder.stream("in").group_by_key_with(grouped).count().to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -46,19 +47,19 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     pub fn new() -> Self {
         Self::default()
     }
-    /// Names the repartition topic, if one is needed: `<application>-<name>-repartition`. A generated name contains a
-    /// number that changes with the topology.
+    /// Names the repartition topic, if one is needed: `<application>-<name>-repartition`, with `ordered-` before the
+    /// name in an exact or ordered topology. A generated name contains a number that changes with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.select_key(|_, n| *n).group_by_key_with(Grouped::named("by-amount")).count();
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// input.pipe("a", 7)?;
-    /// assert_eq!(driver.produced_to("app-by-amount-repartition").len(), 1);
+    /// assert_eq!(driver.produced_to("app-ordered-by-amount-repartition").len(), 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "as")]

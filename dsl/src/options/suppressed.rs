@@ -55,8 +55,8 @@ impl BufferConfig<Strict> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
-    /// let windows = TimeWindows::of(seconds(10));
+    /// let builder = StreamsBuilder::exact();
+    /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
     /// let counts = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
     /// let last = Suppressed::until_window_closes(BufferConfig::unbounded());
     /// counts.suppress(last).to_stream().map(|key, n| (key.key.clone(), *n)).to("out");
@@ -78,7 +78,8 @@ impl BufferConfig<Eager> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
     /// let two = Suppressed::until_time_limit(hours(1), BufferConfig::max_records(2));
     /// builder.table::<String, i64>("in").suppress(two).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -99,7 +100,8 @@ impl BufferConfig<Eager> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
     /// let small = Suppressed::until_time_limit(hours(1), BufferConfig::max_bytes(60));
     /// builder.table::<String, i64>("in").suppress(small).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -141,7 +143,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // Nothing is emitted early, so the task stops when the buffer exceeds its limit.
     /// let planned = BufferConfig::unbounded().with_max_records(1);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), planned));
@@ -162,7 +164,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let planned = BufferConfig::unbounded().with_max_bytes(60);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), planned));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -182,7 +184,8 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// let usual = BufferConfig::max_records(1).logging(false);
     /// let all = Suppressed::until_time_limit(seconds(10), usual.with_no_bound());
     /// builder.table::<String, i64>("in").suppress(all).to_stream().to("out");
@@ -207,7 +210,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let strict = BufferConfig::max_records(1).shut_down_when_full();
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(hours(1), strict));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -226,7 +229,8 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
     /// let strict = BufferConfig::unbounded().with_max_records(1);
     /// let eager = Suppressed::until_time_limit(hours(1), strict.emit_early_when_full());
     /// builder.table::<String, i64>("in").suppress(eager).to_stream().to("out");
@@ -247,7 +251,8 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::LostState);
     /// let passing = BufferConfig::unbounded().logging(false);
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(seconds(1), passing).named("last"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -269,7 +274,7 @@ impl<F> BufferConfig<F> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let buffer = BufferConfig::unbounded().topic_config("segment.bytes", "1000000");
     /// builder.table::<String, i64>("in").suppress(Suppressed::until_time_limit(seconds(1), buffer).named("last"));
     /// let topology = builder.build()?;
@@ -291,8 +296,9 @@ impl<F> BufferConfig<F> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
-/// let buffer = BufferConfig::max_records(2).with_max_bytes(1 << 20).emit_early_when_full().logging(false);
+/// let builder = StreamsBuilder::exact();
+/// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
+/// let buffer = BufferConfig::max_records(2).with_max_bytes(1 << 20).emit_early_when_full();
 /// let last = Suppressed::until_time_limit(seconds(1), buffer).named("last");
 /// builder.table::<String, i64>("in").suppress(last).to_stream().to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -305,11 +311,13 @@ impl<F> BufferConfig<F> {
 /// assert_eq!(out, [("a", 2), ("b", 3), ("c", 4)], "a when c came, as there was no room; b and c in time");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Suppressed<K> {
     pub(crate) name: Option<Arc<str>>,
     pub(crate) bounds: Bounds,
     pub(crate) until: Until<K>,
 }
+millstream_record::opaque_debug!(Suppressed<K> { name, bounds });
 
 /// The time at which a buffered update is emitted.
 pub(crate) enum Until<K> {
@@ -335,7 +343,7 @@ impl<K> Suppressed<Windowed<K>> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(5));
     /// let counts = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows).count();
     /// let last = Suppressed::until_window_closes(BufferConfig::unbounded());
@@ -365,7 +373,7 @@ impl<K> Suppressed<K> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let calmed = Suppressed::until_time_limit(seconds(10), BufferConfig::unbounded());
     /// builder.table::<String, i64>("in").suppress(calmed).to_stream().to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -373,7 +381,8 @@ impl<K> Suppressed<K> {
     /// for (n, time) in [(1, 0), (2, 4_000), (3, 8_000), (4, 10_000)] {
     ///     input.at_ms(time).pipe("a", n)?;
     /// }
-    /// assert_eq!(driver.output("out", StringSerde, OptionSerde::new(I64Serde))?.read_values()?, [Some(4)]);
+    /// // The delay ends at 10 s, before the fourth update is processed.
+    /// assert_eq!(driver.output("out", StringSerde, OptionSerde::new(I64Serde))?.read_values()?, [Some(3)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "untilTimeLimit")]
@@ -389,7 +398,7 @@ impl<K> Suppressed<K> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let last = Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("last");
     /// builder.table::<String, i64>("in").suppress(last);
     /// assert!(builder.build()?.describe().contains("Processor: last (stores: [last-store])"));

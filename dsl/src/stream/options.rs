@@ -19,7 +19,7 @@ impl Named {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("orders");
     /// orders.filter_with(|_, n| *n > 0, Named::new("paid")).to("out");
     /// assert!(builder.build()?.describe().contains("Processor: paid (stores: [])"));
@@ -34,7 +34,7 @@ impl Named {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("orders");
     /// let paid = orders.filter_with(|_, n| *n > 0, Named::generated());
     /// assert_eq!(paid.name(), "KSTREAM-FILTER-0000000001");
@@ -56,24 +56,23 @@ impl<S: Into<Arc<str>>> From<S> for Named {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let lines = Consumed::<String, String>::topics(["old", "new"])
 ///     .with(StringSerde, StringSerde)
 ///     .named("lines")
 ///     .offset_reset(OffsetReset::Latest)
 ///     .timestamps(TimestampExtractor::<String, String>::custom(|line| line.value.parse().unwrap_or(-1)));
 /// builder.stream(lines).to("out");
-/// builder.stream(Consumed::<String, String>::pattern("log-.*")).to("logs");
 /// builder.stream(Consumed::<String, String>::topic("other")).to("others");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
-/// for (topic, value) in [("old", "17"), ("new", "no time: dropped"), ("new", "18"), ("log-3", "x")] {
+/// for (topic, value) in [("old", "17"), ("new", "18")] {
 ///     driver.input(topic, StringSerde, StringSerde)?.pipe("a", value)?;
 /// }
 /// let times: Vec<_> = driver.produced_to("out").iter().map(|record| record.timestamp).collect();
 /// assert_eq!(times, [Some(17), Some(18)]);
-/// assert_eq!(driver.produced_to("logs").len(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Consumed<K, V> {
     pub(crate) topics: SourceTopics,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -95,6 +94,7 @@ pub struct Consumed<K, V> {
     /// Registers the types' default serdes with the builder, if they are known to have them.
     register_default_serdes: Option<fn(&mut Builder)>,
 }
+millstream_record::opaque_debug!(Consumed<K, V> { topics, name });
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     fn from_topics(topics: SourceTopics) -> Self {
@@ -123,7 +123,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = Consumed::<String, i64>::topic("orders").named("all-orders");
     /// builder.stream(orders).to("out");
     /// assert!(builder.build()?.describe().contains("Source: all-orders (topics: [orders])"));
@@ -137,7 +137,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topics(["web-orders", "shop-orders"])).to("orders");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("web-orders", StringSerde, I64Serde)?.pipe("a", 1)?;
@@ -149,7 +149,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         Self::from_topics(SourceTopics::Names(names.into_iter().map(Into::into).collect()))
     }
     /// Reads every topic whose full name matches a regular expression, including topics created later. Requires the
-    /// classic group protocol.
+    /// classic group protocol, and a topology without ordering: [`exact`](super::StreamsBuilder::exact) rejects it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -173,7 +173,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// // The value says when it was measured, in seconds.
     /// let measured = TimestampExtractor::<String, i64>::custom(|record| record.value * 1_000);
     /// builder.stream(Consumed::topic("in").timestamps(measured)).to("out");
@@ -199,7 +199,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, _>(Consumed::topic("in").event_time(|seconds: &i64| seconds * 1_000)).to("out");
     /// assert!(builder.build().is_ok());
     /// ```
@@ -231,7 +231,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let live = Consumed::<String, i64>::topic("prices").offset_reset(OffsetReset::Latest);
     /// builder.stream(live).to("out");
     /// let topology = builder.build()?;
@@ -270,7 +270,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topic("in").named("orders")).to("out");
     /// assert!(builder.build()?.describe().contains("Source: orders (topics: [in])"));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -355,7 +355,7 @@ impl<K: DefaultSerde, V: DefaultSerde> From<String> for Consumed<K, V> {
 /// # use millstream_dsl::testing::millstream;
 /// # use millstream_dsl::testing::Runner;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in");
 /// let by_value = |_: &str, _: &String, n: &i64, _: i32| Some(vec![i32::try_from(*n).unwrap_or(0)]);
 /// stream.to(Produced::topic("out").with(StringSerde, I64Serde).partitioner(by_value).named("sink"));
@@ -366,6 +366,7 @@ impl<K: DefaultSerde, V: DefaultSerde> From<String> for Consumed<K, V> {
 /// assert_eq!(written, [("out".to_owned(), Some(3)), ("of-a".to_owned(), None)]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Produced<K, V> {
     pub(crate) topic: Arc<str>,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -374,13 +375,14 @@ pub struct Produced<K, V> {
     pub(crate) takes_history: bool,
     pub(crate) name: Named,
 }
+millstream_record::opaque_debug!(Produced<K, V> { topic, name });
 impl<K: 'static, V: 'static> Produced<K, V> {
     /// Writes one topic. Pass a computed name by value, as in `Produced::topic(format!("{stage}-orders"))`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.to(Produced::topic("copies").named("copy"));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
@@ -405,7 +407,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let by_shop = |shop: &String, _: &i64| format!("orders-of-{shop}");
     /// orders.to_dynamic_with(by_shop, Produced::options().named("by-shop"));
@@ -423,7 +425,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let large_ones_apart = |_: &str, _: &String, n: &i64, _: i32| Some(vec![if *n > 100 { 1 } else { 0 }]);
     /// orders.to(Produced::topic("out").partitioner(large_ones_apart));
@@ -447,7 +449,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.to(Produced::topic("out").named("shipped"));
     /// assert!(builder.build()?.describe().contains("Sink: shipped (topic: out)"));
@@ -475,15 +477,17 @@ impl<K: 'static, V: 'static> From<String> for Produced<K, V> {
 /// ```
 /// # use millstream_dsl::testing::millstream;
 /// use millstream::prelude::*;
-/// let builder = StreamsBuilder::new();
+/// let builder = StreamsBuilder::exact();
+/// builder.accept(Risk::CustomPartitioner);
 /// let by_length = |_: &str, key: &String, _: &i64, partitions: i32| Some(vec![key.len() as i32 % partitions]);
 /// let lines = Repartitioned::named("lines").partitions(3).partitioner(by_length).with(StringSerde, I64Serde);
 /// builder.stream::<String, i64>("in").repartition_with(lines).to("out");
 /// let driver = TopologyTestDriver::new(&builder.build()?)?;
 /// driver.input("in", StringSerde, I64Serde)?.pipe("a", 1)?;
-/// assert_eq!(driver.produced_to("app-lines-repartition").len(), 1);
+/// assert_eq!(driver.produced_to("app-ordered-lines-repartition").len(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[derive(Clone)]
 pub struct Repartitioned<K, V> {
     pub(crate) name: Option<Arc<str>>,
     pub(crate) key: Option<SharedSerde<K>>,
@@ -491,6 +495,7 @@ pub struct Repartitioned<K, V> {
     pub(crate) partitions: Option<i32>,
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
+millstream_record::opaque_debug!(Repartitioned<K, V> { name, partitions });
 impl<K, V> Default for Repartitioned<K, V> {
     fn default() -> Self {
         Self {
@@ -503,18 +508,19 @@ impl<K, V> Default for Repartitioned<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Repartitioned<K, V> {
-    /// Names the topic `<application>-<name>-repartition`. A generated name changes with the topology.
+    /// Names the topic `<application>-<name>-repartition`, or `<application>-ordered-<name>-repartition` in an exact or
+    /// ordered topology. A generated name changes with the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.repartition_with(Repartitioned::named("orders")).to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let input = driver.input("in", StringSerde, I64Serde)?;
     /// input.pipe("a", 1)?;
-    /// assert_eq!(driver.produced_to("app-orders-repartition").len(), 1);
+    /// assert_eq!(driver.produced_to("app-ordered-orders-repartition").len(), 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias = "as")]
@@ -529,7 +535,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// orders.repartition_with(Repartitioned::named("orders").partitions(24)).to("out");
     /// let text = format!("{:?}", builder.build()?.subtopologies()[1].sources);
@@ -547,7 +553,8 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// ```
     /// # use millstream_dsl::testing::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::exact();
+    /// builder.accept(Risk::CustomPartitioner);
     /// let orders = builder.stream::<String, i64>("in");
     /// let by_length = |_: &str, key: &String, _: &i64, count: i32| Some(vec![key.len() as i32 % count]);
     /// orders.repartition_with(Repartitioned::named("orders").partitioner(by_length)).to("out");
