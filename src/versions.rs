@@ -23,10 +23,15 @@ pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
 ///
 /// - Stored replies are copied to the new version where its own differ. The retry of a request that a correction has
 ///   dropped counts as a new request.
-/// - Output tables get the rows of the new version, and tombstones for the keys that it lacks. Rows that are older than
-///   the journal stay unchanged. So do tables that `to_dynamic` or a skipped async call writes.
+/// - Output tables get the rows of the new version, and tombstones for the keys that it lacks. Rows for which it lacks
+///   input stay unchanged. So do tables that `to_dynamic` or a skipped async call writes.
+/// - With another grace period, each final result of a window is written once. So is each result of a stream-table
+///   join whose grace period is shorter.
 ///
-/// For that, one instance holds two copies of each reply and request ID in memory, and three of each row. Wall-clock
+/// A promotion that is not known to be exact is rejected, unless you call [`accept_doubt`](Self::accept_doubt) or
+/// [`accept_incomplete`](Self::accept_incomplete).
+///
+/// One instance holds two copies of each reply and request ID in memory, and three of each row that differs. Wall-clock
 /// timers and punctuations can fire in both versions or in neither. The old version is retired if it cannot follow,
 /// because it has a store after an async call without `with_history`.
 ///
@@ -48,8 +53,11 @@ pub struct Promotion(pub(crate) Request);
 pub struct Promoted {
     /// The clock up to which results belong to the old version, or `None` if the new one was live already.
     pub clock: Option<i64>,
-    /// After a forced promotion, the clock times whose results may be repeated or missing, if there are any.
+    /// The clock times whose results may be repeated or missing, if there are any. That takes [`Promotion::force`] or
+    /// [`Promotion::accept_doubt`].
     pub in_doubt: Option<RangeInclusive<i64>>,
+    /// A sentence for each reason why an output is in doubt, incomplete or unchecked. The wording can change.
+    pub caveats: Vec<String>,
 }
 
 impl Promotion {
@@ -59,6 +67,7 @@ impl Promotion {
             to: application_id.into(),
             force: None,
             accepts_incomplete: false,
+            accepts_doubt: false,
             timeout: Duration::from_secs(300),
         })
     }
@@ -69,7 +78,15 @@ impl Promotion {
         self
     }
 
-    /// Promotes the follower even if its state depends on older input than the journal had.
+    /// Promotes the follower even if results near the switch may be repeated or missing: the versions hold them in different
+    /// ways, have different pending timers, or take the event time from different places.
+    pub fn accept_doubt(mut self) -> Self {
+        self.0.accepts_doubt = true;
+        self
+    }
+
+    /// Promotes the follower even if its state depends on older input than the journal had, if it lacks the rows of an
+    /// output table, or if [`InDoubt::Repeat`] cannot repeat async calls and `for_each`.
     pub fn accept_incomplete(mut self) -> Self {
         self.0.accepts_incomplete = true;
         self
@@ -86,11 +103,13 @@ impl Promotion {
     /// # Errors
     /// `TopologyChanged` gives the cause of a rejection; the roles are then unchanged. After `Timeout`, the promotion continues.
     pub fn run(&self, cluster: &dyn Cluster) -> Result<Promoted> {
-        let outcome = block_on(cluster, async |timer| self.0.run(timer, cluster).await)?;
-        Ok(outcome.map_or_else(Promoted::default, |outcome| Promoted {
-            clock: Some(outcome.clock),
-            in_doubt: outcome.in_doubt_from.map(|from| from..=outcome.clock),
-        }))
+        Ok(
+            internal::run(self, cluster)?.map_or_else(Promoted::default, |outcome| Promoted {
+                clock: Some(outcome.clock),
+                in_doubt: outcome.in_doubt(),
+                caveats: outcome.findings.iter().map(ToString::to_string).collect(),
+            }),
+        )
     }
 }
 
@@ -110,8 +129,11 @@ pub mod internal {
         order::{processed_below, stamp_time},
     };
     pub use crate::{
-        runtime::versions::service::{
-            Follows, Origin, Outcome, Phase, Program, Service, Switch, Version, versions_topic,
+        runtime::versions::{
+            plan::{Cut, Finding, Plan, TableCut, Verdict},
+            service::{
+                Follows, Origin, Outcome, Phase, Program, RowCounts, Rows, Service, Switch, Version, versions_topic,
+            },
         },
         task::order::version::{Entry, EntryKind, VersionMarks, Withheld, journal_topic, results_topic, rows_topic},
     };
@@ -123,10 +145,22 @@ pub mod internal {
         })
     }
 
-    /// Returns the switch that a promotion would request or await, or `None` if the version is live.
+    /// Returns the switch that a promotion would request or await, with its plan as of now, or `None` if the version is live.
     pub fn plan(promotion: &Promotion, mut service: Service) -> Result<Option<Switch>> {
-        promotion.0.add_to(&mut service, Clock::new().now().wall_ms)?;
-        Ok(service.switch)
+        let now_ms = Clock::new().now().wall_ms;
+        promotion.0.add_to(&mut service, now_ms)?;
+        Ok(service.switch.clone().map(|mut switch| {
+            if switch.plan.is_none() {
+                switch.clock = now_ms;
+                switch.plan = Some(Plan::of(&service, &switch, now_ms));
+            }
+            switch
+        }))
+    }
+
+    /// Runs a promotion. Returns `None` if the version is live already.
+    pub fn run(promotion: &Promotion, cluster: &dyn Cluster) -> Result<Option<Outcome>> {
+        block_on(cluster, async |timer| promotion.0.run(timer, cluster).await)
     }
 
     /// Stops the instances of a version for good.

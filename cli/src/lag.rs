@@ -41,10 +41,12 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
 fn fetch(cluster: &dyn Cluster, admin: &mut ClusterAdmin, id: &str) -> Result<(Option<Role>, Vec<PartitionLag>)> {
     let application = admin.existing_application(id)?;
     require_inputs(cluster, admin, id, &application)?;
-    Ok((
+    let (mut role, lags) = (
         Role::read(cluster, id, &application)?,
         admin.partition_lags(&application)?,
-    ))
+    );
+    role.iter_mut().try_for_each(|role| role.check_progress(admin))?;
+    Ok((role, lags))
 }
 
 pub(crate) fn lag_by_topic(lags: &[PartitionLag]) -> BTreeMap<&str, i64> {

@@ -11,7 +11,7 @@ use millstream::{
     cluster::{Cluster, ClusterError},
     versions::{
         InDoubt, Promotion,
-        internal::{self, Service, Switch},
+        internal::{self, Outcome, Program, RowCounts, Service, Switch, Verdict},
     },
 };
 use serde_json::json;
@@ -21,7 +21,7 @@ use crate::{
     arguments::Reset,
     escape::escape,
     failure::{Exit, Failure, Result},
-    moment::Begin,
+    moment::{Begin, format_time},
     reset,
     terminal::Terminal,
 };
@@ -68,7 +68,10 @@ pub(crate) struct Promote {
     /// Replace a live version that cannot run, and say what to do with the results that it may not have written.
     #[arg(long, value_name = "IN_DOUBT")]
     force: Option<Force>,
-    /// Promote it even if its state depends on older input than the journal had.
+    /// Promote it even if results near the switch may be repeated or missing.
+    #[arg(long)]
+    accept_doubt: bool,
+    /// Promote it even if it lacks input or rows, or if `--force repeat` cannot repeat its calls.
     #[arg(long)]
     accept_incomplete: bool,
     /// How long to wait.
@@ -94,26 +97,93 @@ impl Promote {
         if self.accept_incomplete {
             promotion = promotion.accept_incomplete();
         }
+        if self.accept_doubt {
+            promotion = promotion.accept_doubt();
+        }
         let Some(switch) = internal::plan(&promotion, service.clone()).map_err(failure)? else {
             return terminal.print(|| format!("{id} is live already\n"), || json!({"live": id}));
         };
         if !confirm(terminal, &describe(&service, &switch), (self.dry_run, self.yes))? {
             return Ok(());
         }
-        let promoted = promotion.run(cluster).map_err(failure)?;
-        let in_doubt = promoted.in_doubt.map(|range| [*range.start(), *range.end()]);
-        let doubt = match (in_doubt, switch.force) {
-            (None, _) => "no result is repeated or missing".to_owned(),
-            (Some([from, to]), Some(InDoubt::Repeat)) => {
-                format!("results of the event times {from} to {to} may be repeated")
-            }
-            (Some([from, to]), _) => format!("results of the event times {from} to {to} may be missing"),
+        let outcome = internal::run(&promotion, cluster).map_err(failure)?;
+        let Some(mut outcome) = outcome else {
+            return terminal.print(|| format!("{id} is live already\n"), || json!({"live": id}));
         };
+        if outcome.findings.is_empty() {
+            // A follower that runs an earlier release reports none.
+            let planned = switch.plan.iter().flat_map(|plan| plan.findings.clone());
+            outcome
+                .findings
+                .extend(planned.filter(|found| found.verdict == Verdict::Unchecked));
+        }
+        let in_doubt = outcome.in_doubt().map(|range| [*range.start(), *range.end()]);
+        let caveats = Vec::from_iter(outcome.findings.iter().map(ToString::to_string));
         terminal.print(
-            || format!("{id} is live; {doubt}\n"),
-            || json!({"live": id, "clock": promoted.clock, "in_doubt": in_doubt}),
+            || report(&outcome, switch.force),
+            || json!({"live": id, "clock": outcome.clock, "in_doubt": in_doubt, "caveats": caveats, "rows": outcome.rows}),
         )
     }
+}
+
+fn report(outcome: &Outcome, force: Option<InDoubt>) -> String {
+    let (id, to) = (&outcome.to, outcome.clock);
+    let summary = match (outcome.in_doubt_from, force) {
+        (None, _) if outcome.findings.is_empty() => "no result is repeated or missing".to_owned(),
+        (None, _) => format!("it has taken over at the event time {to}, with these caveats:"),
+        (Some(from), Some(InDoubt::Repeat)) => format!("results of the event times {from} to {to} may be repeated"),
+        (Some(from), _) => format!("results of the event times {from} to {to} may be missing"),
+    };
+    let mut lines = vec![format!("{id} is live; {summary}")];
+    lines.extend(outcome.findings.iter().map(ToString::to_string));
+    for (table, RowCounts { written, deleted, left }) in &outcome.rows {
+        lines.push(format!(
+            "rows of {table}: {written} written, {deleted} deleted, {left} left because {id} lacks their input"
+        ));
+    }
+    lines.iter().map(|line| escape(line) + "\n").collect()
+}
+
+/// Returns a verdict for each output, and what only the switch itself can show.
+fn verdicts(new: &Program, switch: &Switch) -> Vec<String> {
+    let (Some(plan), Some(paths)) = (&switch.plan, &new.paths) else {
+        return Vec::from_iter(
+            switch
+                .plan
+                .iter()
+                .flat_map(|plan| &plan.findings)
+                .map(ToString::to_string),
+        );
+    };
+    let mut lines = Vec::from_iter(plan.findings.iter().map(ToString::to_string));
+    let is_checked = plan.findings.iter().all(|found| found.verdict != Verdict::Unchecked);
+    for (output, own) in paths
+        .outputs
+        .iter()
+        .filter(|(output, _)| is_checked && !output.is_empty())
+    {
+        if plan.findings.iter().any(|found| found.output == *output) {
+            continue;
+        }
+        let known_from = plan.tables.get(output).map(|cut| cut.writes_from.max(cut.deletes_from));
+        let how = match (plan.cuts.get(output), known_from) {
+            (_, Some(time @ 1..)) => format!("; rows from before {} may stay as they are", format_time(time)),
+            (_, Some(_)) => String::new(),
+            (Some(cut), _) if cut.clock > switch.clock => {
+                "; results that have been written are not repeated".to_owned()
+            }
+            (Some(_), _) => format!("; the results that {} still holds are written", switch.from),
+            _ if own.timers.is_empty() => String::new(),
+            _ => " if the pending timers match, which the switch checks".to_owned(),
+        };
+        lines.push(format!("{output} is exact{how}"));
+    }
+    if switch.force.is_some() {
+        lines.push(format!("work that {} has not finished is in doubt", switch.from));
+        let calls = paths.side_effects.join(", ");
+        lines.extend((!calls.is_empty()).then(|| format!("for that work, the calls of {calls} may be lost")));
+    }
+    lines
 }
 
 fn describe(service: &Service, switch: &Switch) -> Vec<String> {
@@ -132,6 +202,16 @@ fn describe(service: &Service, switch: &Switch) -> Vec<String> {
     plan.extend(
         tables.map(|topic| format!("write the rows of {to} to the table {topic}, and delete the keys that it lacks")),
     );
+    plan.extend(
+        service
+            .versions
+            .get(to)
+            .into_iter()
+            .flat_map(|new| verdicts(&new.program, switch)),
+    );
+    if let Some(Err(error)) = switch.plan.as_ref().map(|plan| plan.require_consent(switch)) {
+        plan.extend(error.message().rsplit("; ").next().map(str::to_owned));
+    }
     let since = |id: &String| service.versions.get(id).map(|version| version.role_since);
     if old.corrects && since(from) == since(to) {
         plan.push(format!("undo the corrections of {from}: {to} still has the records that they dropped or replaced, also of erased keys"));

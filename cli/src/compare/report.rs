@@ -41,6 +41,18 @@ pub(super) struct Report {
     pub(super) reply_examples: BTreeMap<Vec<u8>, usize>,
 }
 
+/// For a row that keeps changing, returns the state that one side had reached, and the state of the other at that timestamp.
+fn common_row(sides: [&[Item]; 2]) -> Option<[&Item; 2]> {
+    let reached = |side: usize| sides[side].first().filter(|row| !row.is_tail).into_iter();
+    let of_live = reached(0).flat_map(|live| sides[1].iter().map(move |follower| [live, follower]));
+    let of_follower = reached(1).flat_map(|follower| sides[0].iter().map(move |live| [live, follower]));
+    let is_changing = sides.iter().any(|rows| rows.last().is_some_and(|row| row.is_tail));
+    let pairs = of_live
+        .chain(of_follower)
+        .filter(|[a, b]| is_changing && a.timestamp == b.timestamp);
+    pairs.max_by_key(|[a, b]| (a.timestamp, a.value == b.value))
+}
+
 impl Report {
     pub(super) fn new(topic: &str, is_table: bool, since: i64, max_examples: usize) -> Self {
         Self {
@@ -73,6 +85,17 @@ impl Report {
 
     /// Equal values are paired first, because the order in which several tasks write is not defined.
     pub(super) fn add(&mut self, [live, follower]: Group, decoder: &Decoder<'_>) -> Result {
+        if self.is_table {
+            let [live, follower] = match common_row([&live, &follower]) {
+                Some(pair) => pair.map(|row| {
+                    let mut row = row.clone();
+                    row.is_tail = false;
+                    Some(row)
+                }),
+                None => [live, follower].map(|mut rows| rows.pop()),
+            };
+            return self.add_pair(live.as_ref(), follower.as_ref(), decoder);
+        }
         let mut unpaired = BTreeMap::<_, Vec<usize>>::new();
         for (index, item) in follower.iter().enumerate().rev() {
             unpaired.entry((&item.value, &item.error)).or_default().push(index);

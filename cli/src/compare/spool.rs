@@ -152,7 +152,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Visits each group. That of a table has only the last item of each side.
+    /// Visits each group. That of a table has only the last item of each side before the tail, and the tail.
     pub(super) fn groups(self, is_table: bool, visit: &mut dyn FnMut(Group) -> Result) -> Result {
         let mut file = BufReader::new(self.file.into_inner().map_err(|error| failed(error.into_error()))?);
         file.rewind().map_err(failed)?;
@@ -174,7 +174,7 @@ impl Spool {
         for item in items {
             let item = item?;
             let side = &mut groups.entry(item.identity(is_table)).or_default()[item.side];
-            if is_table {
+            if is_table && !item.is_tail {
                 side.clear();
             }
             side.push(item);

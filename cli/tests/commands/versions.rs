@@ -72,12 +72,19 @@ impl Site {
             .unwrap();
     }
 
-    async fn start(&self, id: &str, topology: Topology) -> KafkaStreams {
+    fn app(&self, id: &str) -> KafkaStreamsBuilder {
         let app = KafkaStreams::builder(id)
             .state_dir(self.dir.path())
             .journal(days(35))
             .commit_when_idle(true);
-        let app = if id == "fraud" { app } else { app.follow("fraud") };
+        if id == "fraud" { app } else { app.follow("fraud") }
+    }
+
+    async fn start(&self, id: &str, topology: Topology) -> KafkaStreams {
+        self.run(self.app(id), topology).await
+    }
+
+    async fn run(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {
         let app = app.start_on(self.cluster.clone(), topology).await.unwrap();
         app.until_caught_up(TIMEOUT).await.unwrap();
         app
@@ -251,6 +258,7 @@ async fn a_stopped_follower_lags_by_records_that_only_the_journal_has() {
     let (_, lag) = site.json(&["lag", "fraud-2"]);
     assert!(lag["lag"] == 2 && lag["version"]["follows"] == "fraud", "{lag}");
     site.says(&["lag", "fraud-2"], "fraud-2 follows fraud\n");
+    site.says(&["lag", "fraud-2"], "it lags, or is not running\n");
     site.says(&["describe", "fraud"], "fraud is live\n");
     site.refuses(
         &["compare", "fraud", "fraud-2", "--timeout", "0"],
@@ -341,4 +349,110 @@ async fn a_cached_table_in_an_ordinary_topic_is_compared_by_its_last_values() {
     live.until_caught_up(TIMEOUT).await.unwrap();
     let _follower = site.start("fraud-2", cached()).await;
     site.expect(&["compare", "fraud", "fraud-2", "--table", "decisions"], [2, 0, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promote_prints_a_verdict_for_each_output_and_what_it_has_done() {
+    let closing = |size: u64, factor: i64| {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            cards
+                .count()
+                .to_stream()
+                .map_values(move |n| n.map(|n| n * factor))
+                .to("counts");
+            let windows = cards.windowed_by(TimeWindows::of(minutes(size)).grace(minutes(0)));
+            let counts = windows
+                .emit(EmitStrategy::OnWindowClose)
+                .count_with("closed")
+                .to_stream();
+            counts.map(|window, n| (window.key.clone(), *n)).to("decisions");
+        })
+    };
+    let site = Site::new(&[("a", 1), ("b", 1)]);
+    let _apps = site.both(closing(5, 1), closing(1, 10)).await;
+    for part in [
+        "counts is exact\n",
+        "decisions is in doubt: ",
+        "anyway, accept results in doubt (--accept-doubt)",
+    ] {
+        site.says(&["promote", "fraud-2", "--dry-run"], part);
+    }
+    site.refuses(
+        &["promote", "fraud-2", "--yes"],
+        "300000 ms in fraud and 60000 ms in fraud-2",
+    );
+    let text = succeed(&site.cluster, &["promote", "fraud-2", "--accept-doubt", "--yes"]);
+    let (_, report) = text.split_once("fraud-2 is live; it has taken over").unwrap();
+    for part in [
+        "decisions is in doubt: ",
+        "rows of counts: 2 written, 0 deleted, 0 left",
+    ] {
+        assert!(report.contains(part), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replayed_dead_letter_counts_once_in_a_follower_with_or_without_the_bug() {
+    let failing_on = |bad: i64| {
+        exact(|builder| {
+            let payments = builder.stream::<String, i64>("payments");
+            let checked = payments.try_map_values(move |n| (*n != bad).then_some(*n).ok_or("a bug"));
+            let store = Materialized::named("sums").caching(false);
+            (checked.group_by_key().reduce_with(|sum, n| sum + n, store).to_stream()).to("decisions");
+        })
+    };
+    for has_had_the_bug in [false, true] {
+        let site = Site::new(&[("a", 100), ("a", 13)]);
+        site.cluster.create_topics(&["dead"], 1).unwrap();
+        let start = async |id: &str, bad: i64| {
+            let app = site.app(id).handlers(Handlers {
+                processing: std::sync::Arc::new(LogAndContinue),
+                dead_letter_topic: Some("dead".into()),
+                ..Handlers::default()
+            });
+            site.run(app, failing_on(bad)).await
+        };
+        for id in &["fraud", "fraud-2"][..=usize::from(has_had_the_bug)] {
+            start(id, 13).await.close(CloseOptions::default()).await.unwrap();
+        }
+        site.says(&["dead-letters", "replay", "dead", "--yes"], "written: 1");
+        let (_old, new) = (start("fraud", 0).await, start("fraud-2", 0).await);
+        site.says(&["promote", "fraud-2", "--yes"], "no result is repeated or missing");
+        site.pay(&[("a", 1_000)]);
+        new.until_caught_up(TIMEOUT).await.unwrap();
+        let sums = site
+            .cluster
+            .read::<String, i64>("decisions", StringSerde, I64Serde)
+            .unwrap();
+        assert_eq!(Vec::from_iter(sums.into_iter().map(|(_, sum)| sum)), [100, 113, 1_113]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lag_and_compare_give_a_result_while_every_row_of_a_table_changes() {
+    let scaled = |factor: i64| {
+        exact(|builder| {
+            let payments = builder.stream::<String, i64>("payments");
+            payments.map_values(move |n| n * factor).to("counts");
+        })
+    };
+    for (factor, counts) in [(1, [2, 0, 0, 0]), (10, [0, 2, 0, 0])] {
+        let (site, is_done) = (Site::new(&[("a", 1), ("d", 1)]), AtomicBool::new(false));
+        let _apps = site.both(scaled(1), scaled(factor)).await;
+        let (lag, compared) = thread::scope(|scope| {
+            scope.spawn(|| {
+                for n in (1..5_000).take_while(|_| !is_done.load(SeqCst)) {
+                    site.pay(&[("a", n), ("d", n)]);
+                }
+            });
+            thread::sleep(millis(300));
+            let outcomes = (site.json(&["lag", "fraud-2"]).1, site.json(&COMPARE).1);
+            is_done.store(true, SeqCst);
+            outcomes
+        });
+        assert_eq!(lag["version"]["caught_up"], true, "{lag}");
+        let found = ["equal", "different", "only_live", "only_follower"].map(|name| &compared["topics"][0][name]);
+        assert_eq!(found.map(Value::as_u64), counts.map(Some), "{compared}");
+    }
 }

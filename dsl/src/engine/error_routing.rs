@@ -217,6 +217,7 @@ impl TaskContext {
         }
         self.drop_record(&error.node, reason);
         self.requests.note_failure(&error);
+        self.following.has_failed.set(true);
         Ok(())
     }
 
@@ -258,6 +259,7 @@ impl TaskContext {
         headers.add("__streams.errors.topic", context.topic.map(str::as_bytes));
         add_header("__streams.errors.partition", &context.partition.to_string());
         add_header("__streams.errors.offset", &context.offset.to_string());
+        self.mark_if_journaled(&headers);
         let letter = DeadLetter {
             topic: topic.clone(),
             node: error.node.clone(),

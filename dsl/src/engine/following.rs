@@ -1,11 +1,23 @@
 //! What operators need to know in a *follower*, a version of a service that processes the journal of another one.
 use std::{cell::Cell, sync::Arc};
 
+use millstream_state::Headers;
+
 use super::{
     Around, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph,
     WrappedRecord,
 };
 use crate::serde::SerdeError;
+
+/// In the journal entry of a retry, the Kafka timestamp of the first attempt, as eight big-endian bytes.
+pub const FIRST_ATTEMPT: &str = "millstream.first-attempt";
+/// In a dead letter whose source record is in a journal, `TOPIC:PARTITION:OFFSET` of that record. A replay keeps it.
+const JOURNALED: &str = "millstream.journaled";
+
+pub(crate) fn first_attempt_time(headers: &Headers) -> Option<i64> {
+    let bytes = headers.last(FIRST_ATTEMPT)?.value?;
+    Some(i64::from_be_bytes(bytes[..].try_into().ok()?))
+}
 
 /// What a follower does with a record of its input. See [`Consumed::correct`](crate::stream::Consumed::correct).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,10 +36,26 @@ pub type RawCorrector = Arc<dyn Fn(&RawRecord<'_>) -> Result<Correction<Option<V
 
 #[derive(Default)]
 pub(crate) struct Following {
-    is_silent: Cell<bool>,
+    pub(crate) is_silent: Cell<bool>,
     /// Whether the current source record comes from a journal, so that another version has admitted it.
     pub(crate) is_admitted: Cell<bool>,
     pub(crate) admission: Cell<Admission>,
+    /// If the current source record is a retry, the Kafka timestamp of its first attempt.
+    pub(crate) first_attempt_ms: Cell<Option<i64>>,
+    pub(super) has_failed: Cell<bool>,
+}
+
+impl TaskContext {
+    /// Names the current source record in its dead letter, if followers get that record from the journal.
+    pub(super) fn mark_if_journaled(&self, letter: &Headers) {
+        if let Some(topic) = self.topic()
+            && self.effects.in_source_record.get()
+            && self.following.admission.get() == Admission::Processed
+        {
+            let place = format!("{topic}:{}:{}", self.partition(), self.offset());
+            letter.add(JOURNALED, Some(place.as_bytes()));
+        }
+    }
 }
 
 /// What a source has done with a record.
@@ -39,6 +67,16 @@ pub enum Admission {
     Processed,
     /// Only its request ID is kept, because the history of a warm start has counted it.
     InHistory,
+}
+
+/// How a source record has been processed.
+#[derive(Clone, Copy, Default)]
+pub struct Admitted {
+    pub admission: Admission,
+    /// Whether a handler has skipped a failure meanwhile.
+    pub has_failed: bool,
+    /// If it is a retry, the Kafka timestamp of the first attempt.
+    pub first_attempt_ms: Option<i64>,
 }
 
 /// Wraps an operator with a side effect.
@@ -79,6 +117,17 @@ impl TaskGraph {
         cx.effects.track(cx.collector(), refuse)
     }
 
+    /// If a record is a replayed dead letter, returns the offset of its original in the same partition.
+    pub fn replayed_offset(&self, (topic, partition): (&str, i32), record: &RawRecord<'_>) -> Option<i64> {
+        let headers = self.headers.borrow();
+        record.headers.read_into(&headers);
+        let place = headers.last(JOURNALED)?.value?;
+        let offset = str::from_utf8(&place)
+            .ok()?
+            .strip_prefix(&format!("{topic}:{partition}:"))?;
+        offset.parse().ok().filter(|offset| *offset < record.offset)
+    }
+
     /// Like [`process`](Self::process). For a record from a journal, `earlier` is what the other version did with it.
     pub fn admit(
         &self,
@@ -86,10 +135,12 @@ impl TaskGraph {
         record: RawRecord<'_>,
         timestamp: i64,
         earlier: Option<Admission>,
-    ) -> Result<Admission, Box<ProcessError>> {
+    ) -> Result<Admitted, Box<ProcessError>> {
         let cx = &*self.context;
         cx.following.is_admitted.set(earlier.is_some());
         cx.following.admission.set(Admission::Rejected);
+        cx.following.first_attempt_ms.set(None);
+        cx.following.has_failed.set(false);
         if earlier == Some(Admission::InHistory) {
             let (entry, headers) = (&self.entries[source.0 as usize], self.headers.borrow());
             let record = RawRecord {
@@ -114,6 +165,10 @@ impl TaskGraph {
             }
             self.process(source, record, timestamp)?;
         }
-        Ok(cx.following.admission.get())
+        Ok(Admitted {
+            admission: cx.following.admission.take(),
+            has_failed: cx.following.has_failed.get(),
+            first_attempt_ms: cx.following.first_attempt_ms.get(),
+        })
     }
 }

@@ -3,9 +3,12 @@ use std::sync::Arc;
 
 use millstream_state::Headers;
 
-use super::Consumed;
+use super::{Consumed, TimestampExtractor};
 use crate::{
-    engine::{RawRecord, following::Correction},
+    engine::{
+        RawRecord,
+        following::{Correction, first_attempt_time},
+    },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at, write_at},
     topology::Builder,
 };
@@ -17,7 +20,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// and its own journal get only the result. A live application, a replay and the test driver do not call `f`.
     ///
     /// `f` gets the key, the value and the Kafka timestamp. The value is `None` if it is a tombstone or unreadable. A
-    /// record with an unreadable key is kept.
+    /// record with an unreadable key is kept. A retry has the timestamp of its request's first attempt, unless the version
+    /// that was live read the requests with [`repartition`](Self::repartition).
     ///
     /// ```
     /// use millstream_dsl::{prelude::*, stream::Correction};
@@ -37,7 +41,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self
     }
 
-    /// Saves the function of [`correct`](Self::correct) in `builder`, in a form that works on bytes.
+    /// Tells `builder` what a follower needs: where the event time comes from, and the function of
+    /// [`correct`](Self::correct) in a form that works on bytes.
     #[track_caller]
     pub(super) fn declare_corrections(
         &self,
@@ -45,6 +50,10 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         (key, value): (&SharedSerde<K>, &SharedSerde<V>),
         builder: &mut Builder,
     ) {
+        if matches!(self.extractor, TimestampExtractor::Custom(_)) {
+            let topics = self.topics.refs().into_iter().map(|topic| topic.name().clone());
+            builder.history.journal.extracted_times.extend(topics);
+        }
         let Some(f) = &self.corrector else { return };
         for topic in self.topics.refs() {
             let (f, key, value, own) = (f.clone(), key.clone(), value.clone(), topic.name().clone());
@@ -54,16 +63,15 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
                 let Some(key) = readable(&key, raw.key, &SerdeContext::key(&own, &headers))? else {
                     return Ok(Correction::Keep);
                 };
+                let time = first_attempt_time(&headers).unwrap_or(raw.timestamp);
                 let context = SerdeContext::value(&own, &headers);
-                Ok(
-                    match f(&key, readable(&value, raw.value, &context)?.as_ref(), raw.timestamp) {
-                        Correction::Keep => Correction::Keep,
-                        Correction::Drop => Correction::Drop,
-                        Correction::Replace(new) => {
-                            Correction::Replace(write_at(&*value, &new, &context, &mut bytes)?.then_some(bytes))
-                        }
-                    },
-                )
+                Ok(match f(&key, readable(&value, raw.value, &context)?.as_ref(), time) {
+                    Correction::Keep => Correction::Keep,
+                    Correction::Drop => Correction::Drop,
+                    Correction::Replace(new) => {
+                        Correction::Replace(write_at(&*value, &new, &context, &mut bytes)?.then_some(bytes))
+                    }
+                })
             };
             let corrections = &mut builder.history.journal.corrections;
             if corrections.insert(topic.name().clone(), Arc::new(correct)).is_some() || self.is_global {

@@ -4,13 +4,10 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::StoreKind;
-
 use super::{
-    Lane, OrderPlan, StoreBuilder, TopicRef, Topology, TopologyData,
-    manifest::Kind,
-    node::{Node, children, is_internal, owned_stores, reachable_from, topic_readers},
-    operator::{History, Output, State},
+    Lane, OrderPlan, TopicRef, Topology, TopologyData,
+    node::{Node, is_internal, reachable_from, topic_readers},
+    operator::History,
 };
 use crate::engine::following::RawCorrector;
 
@@ -20,6 +17,8 @@ use crate::engine::following::RawCorrector;
 pub struct JournalSources {
     /// The topics that are read as tables.
     pub tables: BTreeSet<Arc<str>>,
+    /// The topics whose event time a function extracts.
+    pub extracted_times: BTreeSet<Arc<str>>,
     pub corrections: BTreeMap<Arc<str>, RawCorrector>,
     /// The stores of the request IDs and of the replies, for each topic of requests.
     pub request_stores: Vec<[Arc<str>; 2]>,
@@ -111,21 +110,7 @@ impl Topology {
             .after_skipped_calls()
             .all(|(_, node)| node.sink_topic() != topic.as_ref())
     }
-
-    /// Returns for how long a record of a source topic can affect the state, with the store that contributes most.
-    /// `i64::MAX` is for ever. The rows of a source table do not count, because its journal keeps the last of each key.
-    pub fn memory_of(&self, topic: &str) -> Memory {
-        let (data, is_table) = (&*self.inner, self.history_plan().journal.tables.contains(topic));
-        let topic = TopicRef::External(topic.into());
-        let readers = topic_readers(&data.nodes, &topic);
-        readers
-            .map(|n| data.memory_from(n, is_table, &mut BTreeMap::new()))
-            .max()
-            .unwrap_or_default()
-    }
 }
-
-type Memory = (i64, Arc<str>);
 
 impl Node {
     /// Whether a follower leaves the node out. The runtime withholds the output of sinks.
@@ -142,43 +127,5 @@ impl TopologyData {
             let missed = reachable_from(&self.nodes, n).into_iter().chain([n]);
             missed.map(move |n| (call, &self.nodes[n]))
         })
-    }
-
-    fn memory_from(&self, index: usize, is_table: bool, known: &mut BTreeMap<(usize, bool), Memory>) -> Memory {
-        if let Some(memory) = known.get(&(index, is_table)) {
-            return memory.clone();
-        }
-        let node = &self.nodes[index];
-        let is_owned = |store: &&StoreBuilder| owned_stores(&self.nodes, index).any(|name| *name == store.spec.name);
-        let stores = self
-            .stores
-            .iter()
-            .filter(is_owned)
-            .filter(|_| !is_table && !node.stores_replies());
-        let own = stores
-            .map(|store| (memory_ms(node, store), store.spec.name.clone()))
-            .max()
-            .unwrap_or_default();
-        let later = children(&self.nodes, index).into_iter();
-        let later = later
-            .map(|n| self.memory_from(n, is_table && node.operator.output != Output::Stream, known))
-            .max()
-            .unwrap_or_default();
-        let memory = (own.0.saturating_add(later.0), own.max(later).1);
-        known.insert((index, is_table), memory.clone());
-        memory
-    }
-}
-
-fn memory_ms(node: &Node, store: &StoreBuilder) -> i64 {
-    let is_custom = node.operator.state == State::Custom;
-    match (store.settings.kind(), &store.spec.kind, store.ttl) {
-        (_, StoreKind::Window { retention_ms, .. }, _) => store.memory_ms.min(*retention_ms),
-        (Kind::Index | Kind::HeldRecords | Kind::JoinBuffer | Kind::Suppression | Kind::UnmatchedRecords, ..) => 0,
-        // A TTL does not limit an aggregate or a custom row, because each update renews it.
-        (kind, _, Some(ttl)) if node.operator.output == Output::Table || (kind == Kind::Processor && !is_custom) => {
-            ttl.ms
-        }
-        _ => store.memory_ms,
     }
 }

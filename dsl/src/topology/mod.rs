@@ -33,6 +33,8 @@ mod nodes;
 pub(crate) mod operator;
 mod optimize;
 mod origin;
+#[doc(hidden)]
+pub mod paths;
 mod placement;
 pub(crate) mod requests;
 mod risk;

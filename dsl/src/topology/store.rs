@@ -52,6 +52,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) ttl: Option<super::Ttl>,
     /// For how long a record can affect the rows, if neither a retention nor a TTL says so.
     pub(crate) memory_ms: i64,
+    /// Whether a result decides what the rows keep of its record, so that it affects results beyond `memory_ms`.
+    pub(crate) is_recursive: bool,
     /// For a versioned global table, the delay from a record's timestamp until its version takes effect.
     pub(crate) lead_ms: Option<i64>,
     /// Whether the deletion of an expired row is forwarded.
@@ -87,6 +89,7 @@ impl StoreBuilder {
             mover: None,
             ttl: None,
             memory_ms: i64::MAX,
+            is_recursive: false,
             lead_ms: None,
             forwards_expiry: false,
             repeats_output: false,

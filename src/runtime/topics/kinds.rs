@@ -140,13 +140,25 @@ impl Topic {
         Self::of_version(Kind::Journal, &name, config, compacts, retention_ms)
     }
 
-    pub(in crate::runtime) fn rows(config: &StreamsConfig, output: &str) -> Self {
-        Self::of_version(Kind::Rows, &rows_topic(&config.application_id, output), config, true, 0)
+    /// With a retention, the rows expire like those of the output.
+    pub(in crate::runtime) fn rows(config: &StreamsConfig, output: &str, retention_ms: Option<i64>) -> Self {
+        let mut topic = Self::of_version(Kind::Rows, &rows_topic(&config.application_id, output), config, true, 0);
+        if let Some(ms) = retention_ms {
+            let settings = [(POLICY, "compact,delete".to_owned()), (RETENTION, ms.to_string())];
+            topic.info.configs.retain(|(name, _)| name != POLICY);
+            (topic.info.configs).extend(settings.map(|(name, value)| (name.to_owned(), value)));
+        }
+        topic
     }
 
     pub(in crate::runtime) fn results(config: &StreamsConfig, retention_ms: i64) -> Self {
         let name = results_topic(&config.application_id);
-        Self::of_version(Kind::Results, &name, config, false, retention_ms.min(7 * DAY_MS))
+        Self::of_version(Kind::Results, &name, config, false, Self::results_ms(retention_ms))
+    }
+
+    /// Returns how long a version with this retention of its journal keeps the results that it withholds.
+    pub(in crate::runtime) fn results_ms(retention_ms: i64) -> i64 {
+        retention_ms.min(7 * DAY_MS)
     }
 
     pub(in crate::runtime) fn versions(config: &StreamsConfig) -> Self {
@@ -162,13 +174,18 @@ impl Topic {
             ("delete", RETENTION)
         };
         let age_ms = if age_ms == FOR_EVER { -1 } else { age_ms };
-        let settings = [
+        let age_ms = age_ms.to_string();
+        let mut settings = vec![
             (POLICY, policy),
-            (age, &age_ms.to_string()),
+            (age, &age_ms),
             (TIMESTAMPS, "CreateTime"),
             (RETENTION_BYTES, "-1"),
             ("segment.ms", "86400000"),
         ];
+        // A follower and a promotion copy records of any age, which the brokers' default may refuse.
+        if matches!(kind, Kind::Journal | Kind::Rows) {
+            settings.push(("message.timestamp.before.max.ms", "9223372036854775807"));
+        }
         Self::new(kind, name, config, &settings)
     }
 

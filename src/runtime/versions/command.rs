@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{
     log::Log,
-    service::{InDoubt, Outcome, Phase, Service, Switch, rejection},
+    service::{InDoubt, Outcome, Phase, Service, Switch, Version, rejection},
     wait::Wait,
 };
 use crate::{
@@ -23,6 +23,7 @@ pub(crate) struct Request {
     pub(crate) to: String,
     pub(crate) force: Option<InDoubt>,
     pub(crate) accepts_incomplete: bool,
+    pub(crate) accepts_doubt: bool,
     pub(crate) timeout: Duration,
 }
 
@@ -112,7 +113,7 @@ impl Request {
     /// Returns the request to await, which may be an earlier one for the same version.
     pub(crate) fn add_to(&self, service: &mut Service, now_ms: i64) -> Result<Option<i64>> {
         let (to, from, mut copies_replies) = (&self.to, service.live.clone(), true);
-        let follows = service.version(to)?.follows.clone();
+        let Version { follows, program, .. } = service.version(to)?.clone();
         match service.switch.clone() {
             None if from == *to => return Ok(None),
             None => {}
@@ -137,6 +138,8 @@ impl Request {
                 "{to} does not follow the live version {from}; first promote the version that it follows"
             )));
         };
+        // An earlier release keeps only the rows of the tables that it had when it began to follow.
+        let published_tables = program.paths.map_or(follows.tables, |_| program.tables);
         let saved_tables = match self.force {
             None => service.version(&from)?.program.tables.clone(),
             Some(_) => Vec::new(),
@@ -150,14 +153,16 @@ impl Request {
             to: to.clone(),
             force: self.force,
             accepts_incomplete: self.accepts_incomplete,
+            accepts_doubt: self.accepts_doubt,
             copies_replies,
             saved_tables,
-            published_tables: follows.tables,
+            published_tables,
             expires_ms: now_ms.saturating_add(i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX)),
             drained_offsets: 0,
             clock: 0,
             remains: None,
             in_doubt_from: None,
+            plan: None,
         });
         Ok(Some(service.generation))
     }
@@ -168,9 +173,21 @@ pub(crate) async fn retire(timer: &Timer, cluster: &dyn Cluster, id: &str) -> Re
     let mut log = open(timer, cluster, id).await?;
     log.service.check_unused(id)?;
     let change = |service: &mut Service| {
-        service
-            .check_unused(id)
-            .map(|()| service.retire(id, "it was removed with `millstream retire`".to_owned()))
+        service.check_unused(id)?;
+        service.retire(id, "it was removed with `millstream retire`".to_owned());
+        if let Some(version) = service.versions.get_mut(id) {
+            *version = Version {
+                retired: version.retired.take(),
+                ..Version::default()
+            };
+        }
+        Ok(())
     };
-    retry(timer, async || log.update(change).await).await
+    retry(timer, async || log.update(change).await).await?;
+    // Release 06cfba37 reads the topic from offset 0.
+    let is_current = |version: &Version| version.retired.is_some() || version.program.paths.is_some();
+    if log.service.versions.values().all(is_current) {
+        log.truncate();
+    }
+    Ok(())
 }

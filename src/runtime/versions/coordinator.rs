@@ -5,12 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     handover::Handover,
     log::Log,
+    plan::Plan,
     progress::Progress,
-    service::{Follows, Phase, Service, Switch, Version, rejection},
+    service::{Follows, InDoubt, Phase, Rows, Service, Switch, Version, rejection},
     wait::Wait,
 };
 use crate::{
     cluster::TopicPartition,
+    dsl::topology::paths::Paths,
     error::Result,
     log_throttle,
     runtime::{
@@ -36,11 +38,11 @@ pub(super) fn phase_timeout(service: &Service) -> Duration {
 }
 
 struct Coordinator<'a> {
-    b: &'a Blueprint,
     log: Log<'a>,
     old: Progress,
     new: Progress,
     handover: Handover<'a>,
+    paths: Paths,
     is_prepared: bool,
     /// The offsets that the candidate must reach to count as close.
     targets: BTreeMap<TopicPartition, i64>,
@@ -50,11 +52,11 @@ struct Coordinator<'a> {
 pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switch) -> Result<()> {
     let log = Log::new(timer, &*b.cluster, &switch.to, name)?;
     let mut coordinator = Coordinator {
-        b,
         old: Progress::new(&log, &switch.from)?,
         new: Progress::new(&log, &switch.to)?,
         log,
-        handover: Handover::new(b),
+        handover: Handover::new(b, switch),
+        paths: b.topology.paths(),
         is_prepared: false,
         targets: BTreeMap::new(),
     };
@@ -109,12 +111,15 @@ impl Coordinator<'_> {
             return Err(pending("the request has not been read"));
         };
         let (step, mut ends, mut results) = (switch.step, SourceOffsets::new(), Vec::new());
+        let mut rows = BTreeMap::new();
         match switch.phase {
             Phase::Prepare => {
                 self.check(&switch).await?;
                 if !self.is_prepared {
                     // This can take long, so the candidate is then checked again.
-                    self.handover.prepare(&mut self.log, &switch).await?;
+                    switch.clock = self.new.clocks().fold(0, i64::max);
+                    let plan = self.plan(&switch);
+                    self.handover.prepare(&mut self.log, &switch, &plan).await?;
                     self.is_prepared = true;
                     self.targets.clear();
                     return Ok(());
@@ -127,21 +132,43 @@ impl Coordinator<'_> {
                 }
                 self.new.require_step(&mut self.log, step, "drained").await?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
-                self.handover.save_tables(&mut self.log, &switch).await?;
+                let mut plan = self.plan(&switch);
+                self.handover.compare_timers(&mut self.log, &switch, &mut plan).await?;
+                if switch.can_cancel() {
+                    plan.require_consent(&switch)?;
+                    self.handover.read_tables(&mut self.log, &switch, &plan).await?;
+                    self.handover.save_tables(&mut self.log, &switch, true).await?;
+                }
+                switch.plan = Some(plan);
                 ends = self.new.journal_ends(&mut self.log)?;
                 let withheld = self.log.bounds(&[results_topic(&switch.from)])?;
                 results.extend(withheld.into_iter().map(|(_, range)| range.end));
             }
-            Phase::Publish => self.handover.publish(&mut self.log, &switch).await?,
+            Phase::Publish => {
+                let plan = switch.plan.clone().unwrap_or_else(|| self.plan(&switch));
+                rows = self.handover.publish(&mut self.log, &switch, &plan).await?;
+            }
         }
         let now_ms = self.log.timer.now().wall_ms;
         let change = |service: &mut Service| {
             if service.switch.as_ref().is_some_and(|current| current.step == step) {
                 enter_next_phase(service, switch.clone(), &ends, &results, now_ms);
+                if let Some(outcome) = service.outcome.as_mut().filter(|outcome| outcome.request == request) {
+                    outcome.rows.clone_from(&rows);
+                }
             }
             Ok(())
         };
         self.log.update(change).await
+    }
+
+    fn plan(&self, switch: &Switch) -> Plan {
+        // An earlier release may have written the record since this instance has described its topology there.
+        let mut service = self.log.service.clone();
+        if let Some(own) = service.versions.get_mut(&switch.to) {
+            own.program.paths = Some(self.paths.clone());
+        }
+        Plan::of(&service, switch, self.log.timer.now().wall_ms)
     }
 
     /// A drain includes the backlog that has been fetched. Records that it is advancing, if so, which keeps all instances
@@ -170,12 +197,26 @@ impl Coordinator<'_> {
         if now_ms > switch.expires_ms {
             return Err(rejection("the request has timed out before the switch began").into());
         }
-        if !switch.accepts_incomplete {
-            check_coverage(self.b, self.log.service.version(&switch.to)?, now_ms)?;
-        }
+        let mut estimate = Switch {
+            clock: now_ms,
+            ..switch.clone()
+        };
+        self.plan(&estimate).require_consent(switch)?;
         if switch.force.is_some() {
             self.old.read(&mut self.log, false).await?;
-            return Ok(self.old.require_whole_journals(&self.log)?);
+            self.old.require_whole_journals(&self.log)?;
+            let may_lose_calls = switch.force == Some(InDoubt::Repeat) && !self.paths.side_effects.is_empty();
+            if may_lose_calls && !switch.accepts_incomplete {
+                // Once the live version is retired, it is too late to ask.
+                self.new.read(&mut self.log, false).await?;
+                estimate.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
+                let unfinished = self.old.unfinished_from(&self.log, &self.new).await?;
+                let unread = self.old.first_unread(&self.log).await?;
+                estimate.in_doubt_from =
+                    (unfinished.into_iter().chain(unread).min()).filter(|from| *from <= estimate.clock);
+                self.plan(&estimate).require_consent(switch)?;
+            }
+            return Ok(());
         }
         self.new.read(&mut self.log, false).await?;
         if self.targets.is_empty() {
@@ -248,25 +289,17 @@ impl Coordinator<'_> {
     }
 }
 
-/// Fails if the candidate's state depends on input that the journal no longer had.
-fn check_coverage(b: &Blueprint, version: &Version, now_ms: i64) -> Result<()> {
-    for (topic, origin) in &version.origins {
-        let (memory_ms, store) = b.topology.memory_of(topic);
-        if let Some(lost) = origin
-            .lost_before
-            .filter(|lost| memory_ms > 0 && lost.saturating_add(memory_ms) > now_ms)
-        {
-            let need = match lost.saturating_add(memory_ms) {
-                i64::MAX => "for ever".to_owned(),
-                until => format!("until {until}"),
-            };
-            return Err(rejection(format!(
-                "the journal lacks the records of {topic} from before {lost}, on which the store {store} depends {need}; supply \
-                 them as the history of a new follower, or accept incomplete state"
-            )));
-        }
-    }
-    Ok(())
+/// Gives the candidate the live role.
+fn take_over(version: &mut Version, switch: &Switch) {
+    let kept = |table: &String| match version.rows_of(table) {
+        Rows::Saved => (table.clone(), Rows::Recent),
+        rows => (table.clone(), rows),
+    };
+    version.rows = version.program.tables.iter().map(kept).collect();
+    let cuts = switch.plan.iter().flat_map(|plan| &plan.cuts);
+    let ahead = cuts.filter(|(_, cut)| cut.clock > switch.clock);
+    version.written_until = ahead.map(|(output, cut)| (output.clone(), cut.clock)).collect();
+    version.follows = None;
 }
 
 /// After a drain, `ends` has the ends of the candidate's journals, and `results` those of the other version's results topic.
@@ -286,6 +319,7 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
         for (id, version) in &mut service.versions {
             if *id == switch.from {
                 let (mut starts, tables) = (ends.clone(), switch.saved_tables.clone());
+                version.rows = tables.iter().map(|table| (table.clone(), Rows::All)).collect();
                 starts.retain(|topic, _| version.program.sources.contains(topic));
                 version.follows = Some(Follows {
                     version: switch.to.clone(),
@@ -295,7 +329,7 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
                 version.first_results = results.to_vec();
                 version.retired = version.retired.take().or(version.program.obstacle.clone());
             } else if *id == switch.to {
-                version.follows = None;
+                take_over(version, &switch);
             } else {
                 continue;
             }

@@ -1,5 +1,5 @@
-//! Copies what belongs to the service, not to a version: the replies that callers got, and the rows of output tables. After a
-//! forced promotion, it also repeats the results in doubt.
+//! Writes what belongs to the service, not to a version: the replies that callers got, the rows of output tables, and the
+//! results that the follower has withheld but the old version has not written.
 //!
 //! Topics are read ahead while both versions run, so the pause is only as long as it takes to write the differences. Each write
 //! first claims one transactional ID, then reads, then checks the phase. A zombie is therefore fenced or has nothing to write.
@@ -10,13 +10,18 @@ use std::{
 
 use super::{
     log::Log,
-    service::{InDoubt, Switch},
+    plan::{Cut, Plan, TableCut},
+    replies::Replies,
+    service::{InDoubt, RowCounts, Switch},
+    tables::{Table, Writes},
+    timers::Timers,
 };
 use crate::{
-    cluster::{NoopWaker, Sent, TopicPartition},
+    cluster::{NoopWaker, Sent},
     dsl::{
-        engine::RawRecord,
-        operators::request_headers::{adopted_token, is_reply},
+        engine::{RawHeaders, RawRecord},
+        operators::request_headers::{TOKEN, stored_reply},
+        prelude::Headers,
         topology::HistoryPlan,
     },
     runtime::{
@@ -24,7 +29,7 @@ use crate::{
         io::{
             positions::PositionReader,
             retry::{AttemptResult, pending},
-            scan::require_whole,
+            scan::{Ranges, require_whole},
             steps::poll_to_completion,
             writer::{SourceRecord, SourceWriter, resolve},
         },
@@ -37,32 +42,36 @@ use crate::{
 /// The key in the positions topic. Its value is the last step whose writes are complete.
 const POSITION_KEY: &str = "millstream-promotion";
 const BATCH_RECORDS: usize = 10_000;
-
-type Writes = Vec<(Arc<str>, SourceRecord)>;
-
-/// The last record of each key of a topic.
-#[derive(Default)]
-struct Table {
-    read_to: BTreeMap<TopicPartition, i64>,
-    rows: BTreeMap<Vec<u8>, SourceRecord>,
-}
+/// The settings that limit the age of a record's timestamp. Kafka 3.6 has replaced the second by the first.
+const AGE_LIMITS: [&str; 2] = ["message.timestamp.before.max.ms", "message.timestamp.difference.max.ms"];
+/// How long writing may take before a timestamp that was within such a limit no longer is.
+const AGE_MARGIN_MS: i64 = 3_600_000;
 
 pub(super) struct Handover<'a> {
     b: &'a Blueprint,
     tables: BTreeMap<String, Table>,
+    replies: Replies,
+    timers: Timers,
+    /// For each partition of the results topic, an offset before which none is to be written.
+    first_results: Vec<i64>,
 }
 
 impl<'a> Handover<'a> {
-    pub(super) fn new(b: &'a Blueprint) -> Self {
+    pub(super) fn new(b: &'a Blueprint, switch: &Switch) -> Self {
         Self {
             b,
             tables: BTreeMap::new(),
+            replies: Replies::new(&b.topology, switch),
+            timers: Timers::default(),
+            first_results: Vec::new(),
         }
     }
 
-    pub(super) async fn prepare(&mut self, log: &mut Log<'_>, switch: &Switch) -> AttemptResult {
-        let mut own = self.published_topics(switch);
-        own.extend((switch.force == Some(InDoubt::Repeat)).then(|| results_topic(&switch.to)));
+    /// `switch.clock` must not be later than the final one.
+    pub(super) async fn prepare(&mut self, log: &mut Log<'_>, switch: &Switch, plan: &Plan) -> AttemptResult {
+        let mut own = Vec::from_iter(self.replies.topics());
+        own.extend(plan.tables.keys().map(|output| rows_topic(&switch.to, output)));
+        own.extend(writes_results(switch, plan).then(|| results_topic(&switch.to)));
         for (partition, retained) in log.bounds(&own)? {
             let (clients, own) = (
                 (log.timer, log.cluster, log.admin.as_mut() as _),
@@ -70,162 +79,172 @@ impl<'a> Handover<'a> {
             );
             require_whole(clients, own, (&partition, &retained), &[]).await?;
         }
-        self.save_tables(log, switch).await?;
-        if self.publishes(switch) {
+        if self.publishes(switch, plan) {
             // A missing ACL must show while the promotion can still be cancelled.
             self.claim(log).await?;
-            self.read(log, self.published_topics(switch)).await?;
+        }
+        self.read_tables(log, switch, plan).await?;
+        self.save_tables(log, switch, false).await?;
+        if switch.force.is_none() && writes_results(switch, plan) {
+            self.skip_earlier_results(log, switch, plan).await?;
+        }
+        self.timers.read(log, switch, self.max_keys()).await?;
+        self.replies.read_on(log).await?;
+        for table in self.tables.values_mut() {
+            table.read_on(log).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the timers that differ to the plan, once both versions have drained.
+    pub(super) async fn compare_timers(
+        &mut self,
+        log: &mut Log<'_>,
+        switch: &Switch,
+        plan: &mut Plan,
+    ) -> AttemptResult {
+        self.timers.read(log, switch, self.max_keys()).await?;
+        self.timers.report(&log.service, switch, plan);
+        Ok(())
+    }
+
+    /// Begins to compare the tables that either version has.
+    pub(super) async fn read_tables(&mut self, log: &mut Log<'_>, switch: &Switch, plan: &Plan) -> AttemptResult {
+        for output in plan.tables.keys().chain(&switch.saved_tables) {
+            if !self.tables.contains_key(output) {
+                let cut = plan.tables.get(output).copied();
+                let old = log.service.versions.get(&switch.from);
+                let cut = cut.or_else(|| Some(TableCut::leaving_all(old?.rows_of(output))));
+                let Some(cut) = cut else { continue };
+                let table = Table::read(log, switch, (output, cut), self.max_keys()).await?;
+                self.tables.insert(output.clone(), table);
+            }
         }
         Ok(())
     }
 
     /// Gives the old version the current rows of its output tables, for a rollback.
-    pub(super) async fn save_tables(&mut self, log: &mut Log<'_>, switch: &Switch) -> AttemptResult {
+    pub(super) async fn save_tables(&mut self, log: &mut Log<'_>, switch: &Switch, is_drained: bool) -> AttemptResult {
         if switch.saved_tables.is_empty() {
             return Ok(());
         }
-        let (writer, _) = self.claim(log).await?;
-        let pairs = switch
-            .saved_tables
-            .iter()
-            .map(|topic| [topic.clone(), rows_topic(&switch.from, topic)]);
-        self.read(log, pairs.clone().flatten().collect()).await?;
-        let writes = pairs
-            .flat_map(|[live, saved]| self.differences(&live, &saved, (i64::MIN, i64::MIN)))
-            .collect();
+        let ((writer, _), mut writes) = (self.claim(log).await?, Writes::new());
+        for table in self.tables.values_mut() {
+            table.read_on(log).await?;
+            writes.extend(table.saves(is_drained));
+        }
         write(log, writer, switch.step, writes).await
     }
 
-    pub(super) async fn publish(&mut self, log: &mut Log<'_>, switch: &Switch) -> AttemptResult {
-        if !self.publishes(switch) {
-            return Ok(());
+    /// Returns the rows that this call has changed.
+    pub(super) async fn publish(
+        &mut self,
+        log: &mut Log<'_>,
+        switch: &Switch,
+        plan: &Plan,
+    ) -> AttemptResult<BTreeMap<String, RowCounts>> {
+        let mut counts = BTreeMap::new();
+        if !self.publishes(switch, plan) {
+            return Ok(counts);
         }
         let (writer, completed) = self.claim(log).await?;
         if completed == switch.step {
-            return Ok(());
+            return Ok(counts);
         }
-        self.read(log, self.published_topics(switch)).await?;
-        let mut writes = results_in_doubt(log, switch).await?;
-        let since = self.known_since(log, switch);
-        for topic in &switch.published_tables {
-            writes.extend(self.differences(&rows_topic(&switch.to, topic), topic, since));
+        self.replies.read_on(log).await?;
+        let mut writes = self.unwritten_results(log, switch, plan).await?;
+        self.read_tables(log, switch, plan).await?;
+        for (output, table) in self
+            .tables
+            .iter_mut()
+            .filter(|(output, _)| plan.tables.contains_key(*output))
+        {
+            counts.insert(output.clone(), table.publish(log, &mut writes).await?);
         }
-        self.reply_changelogs(switch)
-            .iter()
-            .for_each(|topics| writes.extend(self.first_replies(topics)));
-        write(log, writer, switch.step, writes).await
+        keep_within_age_limits(log, switch, &mut writes)?;
+        self.replies.publish(&mut writes);
+        write(log, writer, switch.step, writes).await.map(|()| counts)
     }
 
-    fn publishes(&self, switch: &Switch) -> bool {
-        switch.force == Some(InDoubt::Repeat) || !self.published_topics(switch).is_empty()
+    fn publishes(&self, switch: &Switch, plan: &Plan) -> bool {
+        writes_results(switch, plan) || !plan.tables.is_empty() || self.replies.topics().next().is_some()
     }
 
-    fn published_topics(&self, switch: &Switch) -> Vec<String> {
-        let tables = switch
-            .published_tables
-            .iter()
-            .flat_map(|topic| [topic.clone(), rows_topic(&switch.to, topic)]);
-        tables
-            .chain(self.reply_changelogs(switch).into_iter().flatten().flatten())
-            .collect()
+    /// A comparison needs about 170 bytes for each of these keys.
+    fn max_keys(&self) -> usize {
+        (self.b.config.uncommitted_limit() / 64).max(1_024)
     }
 
-    /// For each topic of requests, returns the changelogs of its IDs and its replies, in the old and in the new version.
-    fn reply_changelogs(&self, switch: &Switch) -> Vec<[[String; 2]; 2]> {
-        let stores = self.b.topology.history_plan().journal.request_stores.iter();
-        let of_both = |stores: &[Arc<str>; 2]| {
-            [&switch.from, &switch.to].map(|id| stores.each_ref().map(|store| format!("{id}-{store}-changelog")))
-        };
-        stores.filter(|_| switch.copies_replies).map(of_both).collect()
-    }
-
-    /// Replaces the new version's replies with those that the callers got. A request that it has dropped is not copied.
-    fn first_replies(&self, [old, new]: &[[String; 2]; 2]) -> Writes {
-        let [[old_ids, old_replies], [ids, replies]] =
-            [old, new].map(|topics| topics.each_ref().map(|topic| &self.tables[topic].rows));
-        let [ids_topic, replies_topic] = new.each_ref().map(|topic| Arc::<str>::from(topic.as_str()));
-        let copies = ids.iter().filter_map(|(id, own)| {
-            let first_token = old_ids.get(id)?.value.as_ref()?;
-            let first = old_replies
-                .get(first_token)
-                .filter(|row| row.value.as_deref().is_some_and(is_reply))?;
-            let token = adopted_token(first_token, own.value.as_ref()?, own.partition);
-            let computed = replies.get(&token);
-            let id = SourceRecord {
-                value: Some(token.clone()),
-                ..own.clone()
-            };
-            let reply = SourceRecord {
-                partition: computed.unwrap_or(own).partition,
-                key: Some(token),
-                ..first.clone()
-            };
-            let differs = computed.is_none_or(|computed| computed.value != first.value);
-            Some([
-                (id.value != own.value).then(|| (ids_topic.clone(), id)),
-                differs.then(|| (replies_topic.clone(), reply)),
-            ])
-        });
-        copies.flatten().flatten().collect()
-    }
-
-    /// Returns the timestamps from which the new version has all results, and from which their values are right.
-    fn known_since(&self, log: &Log<'_>, switch: &Switch) -> (i64, i64) {
-        let cut_over = self.b.topology.history_plan().cut_over.unwrap_or(i64::MIN);
-        let (version, tables) = (
-            log.service.versions.get(&switch.to),
-            &self.b.topology.history_plan().journal.tables,
-        );
-        let losses = version
-            .into_iter()
-            .flat_map(|version| &version.origins)
-            .filter_map(|(topic, origin)| {
-                let (memory_ms, _) = self.b.topology.memory_of(topic);
-                // Compaction keeps the last row of each key, however old.
-                let is_whole = memory_ms == 0 && tables.contains(topic.as_str());
-                origin.lost_before.filter(|_| !is_whole).map(|lost| (lost, memory_ms))
-            });
-        losses.fold((cut_over, i64::MIN), |(all, right), (lost, memory_ms)| {
-            (all.max(lost), right.max(lost.saturating_add(memory_ms)))
-        })
-    }
-
-    /// Returns what gives `target` the rows of `source`. Older rows than `deletes_from` and `writes_from` stay as they are.
-    fn differences(&self, source: &str, target: &str, (deletes_from, writes_from): (i64, i64)) -> Writes {
-        let (topic, source, target) = (
-            Arc::<str>::from(target),
-            &self.tables[source].rows,
-            &self.tables[target].rows,
-        );
-        let gone = target
-            .iter()
-            .filter(|(key, row)| row.timestamp >= deletes_from && !source.contains_key(*key));
-        let tombstones = gone.map(|(key, row)| SourceRecord::new(row.partition, key.clone(), None, row.timestamp));
-        let changed = source.iter().filter(|(key, row)| {
-            row.timestamp >= writes_from && target.get(*key).is_none_or(|old| old.value != row.value)
-        });
-        tombstones
-            .chain(changed.map(|(_, row)| row.clone()))
-            .map(|record| (topic.clone(), record))
-            .collect()
-    }
-
-    async fn read(&mut self, log: &mut Log<'_>, topics: Vec<String>) -> AttemptResult {
-        for topic in topics {
-            let mut ranges = log.bounds(std::slice::from_ref(&topic))?;
-            let Table { read_to, rows } = self.tables.entry(topic).or_default();
-            for (partition, range) in &mut ranges {
-                range.start = range.start.max(read_to.get(partition).copied().unwrap_or(0));
+    fn unread_results(&self, log: &mut Log<'_>, switch: &Switch) -> AttemptResult<Ranges> {
+        let mut ranges = log.bounds(&[results_topic(&switch.to)])?;
+        for firsts in [&log.service.version(&switch.to)?.first_results, &self.first_results] {
+            for ((_, range), first) in ranges.iter_mut().zip(firsts) {
+                range.start = range.start.max(*first);
             }
-            log.scan(ranges.clone(), |partition, record| match (record.key, record.value) {
-                (Some(key), Some(_)) => drop(rows.insert(key.to_vec(), SourceRecord::copy_of(partition, &record))),
-                (Some(key), None) => drop(rows.remove(key)),
-                (None, _) => {}
-            })
-            .await?;
-            read_to.extend(ranges.into_iter().map(|(partition, range)| (partition, range.end)));
         }
+        Ok(ranges)
+    }
+
+    /// The results topic holds days of output, which must not be read during the pause.
+    async fn skip_earlier_results(&mut self, log: &mut Log<'_>, switch: &Switch, plan: &Plan) -> AttemptResult {
+        let earliest = plan
+            .cuts
+            .values()
+            .map(|cut| cut.earliest())
+            .fold(switch.clock, i64::min);
+        let ranges = self.unread_results(log, switch)?;
+        let mut firsts = Vec::from_iter(ranges.iter().map(|(_, range)| range.end));
+        log.scan(ranges, |partition, record| {
+            if let Some(first) = firsts.get_mut(partition as usize)
+                && (record.value.and_then(Withheld::read)).is_some_and(|result| result.clock > earliest)
+            {
+                *first = record.offset.min(*first);
+            }
+        })
+        .await?;
+        self.first_results = firsts;
         Ok(())
+    }
+
+    /// Returns the withheld results after the cut of their output. A request that has had a reply gets that one again.
+    async fn unwritten_results(&self, log: &mut Log<'_>, switch: &Switch, plan: &Plan) -> AttemptResult<Writes> {
+        let (common, mut writes) = (Cut::common(switch), Writes::new());
+        if common.clock >= switch.clock && plan.cuts.values().all(|cut| cut.earliest() >= switch.clock) {
+            return Ok(writes);
+        }
+        let (ranges, first_replies, headers) = (
+            self.unread_results(log, switch)?,
+            self.replies.by_token(),
+            Headers::new(),
+        );
+        log.scan(ranges, |_, record| {
+            let Some(result) = record.value.and_then(Withheld::read) else {
+                return;
+            };
+            let cut = plan.cuts.get(result.topic).unwrap_or(&common);
+            if result.clock <= cut.clock && result.timestamp <= cut.timestamp {
+                return;
+            }
+            record.headers.read_into(&headers);
+            let token = headers.last(TOKEN).and_then(|header| header.value);
+            let first = token.and_then(|token| stored_reply(first_replies.get(&*token)?, &headers));
+            let (value, headers) = match &first {
+                Some((value, headers)) => (value.as_deref(), headers),
+                None => (result.value, &headers),
+            };
+            let original = RawRecord {
+                value,
+                timestamp: result.timestamp,
+                headers: RawHeaders::None,
+                ..record
+            };
+            let mut copy = SourceRecord::copy_of(result.partition, &original);
+            headers.for_each(|name, value| copy.headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+            copy.headers.retain(|(name, _)| name != TOKEN);
+            writes.push((result.topic.into(), copy));
+        })
+        .await?;
+        Ok(writes)
     }
 
     /// Fences earlier writers. Also returns the last step that one has completed.
@@ -244,40 +263,25 @@ impl<'a> Handover<'a> {
     }
 }
 
-/// Returns the withheld results to repeat.
-async fn results_in_doubt(log: &mut Log<'_>, switch: &Switch) -> AttemptResult<Writes> {
-    let mut writes = Writes::new();
-    if let Some(from) = switch.in_doubt_from.filter(|_| switch.force == Some(InDoubt::Repeat)) {
-        let mut ranges = log.bounds(&[results_topic(&switch.to)])?;
-        for ((_, range), first) in ranges.iter_mut().zip(&log.service.version(&switch.to)?.first_results) {
-            range.start = range.start.max(*first);
-        }
-        log.scan(ranges, |_, record| {
-            if let Some(Withheld {
-                topic,
-                partition,
-                timestamp,
-                clock,
-                value,
-            }) = record.value.and_then(Withheld::read)
-                && clock >= from
-            {
-                writes.push((
-                    topic.into(),
-                    SourceRecord::copy_of(
-                        partition,
-                        &RawRecord {
-                            value,
-                            timestamp,
-                            ..record
-                        },
-                    ),
-                ));
+fn writes_results(switch: &Switch, plan: &Plan) -> bool {
+    switch.force == Some(InDoubt::Repeat) || plan.cuts.values().any(|cut| cut.earliest() < switch.clock)
+}
+
+/// Raises the timestamps that an output would refuse as too old, because no version could then run.
+fn keep_within_age_limits(log: &mut Log<'_>, switch: &Switch, writes: &mut Writes) -> AttemptResult {
+    for output in log.service.version(&switch.to)?.program.outputs.clone().into_keys() {
+        let mut own = writes.iter_mut().filter(|(topic, _)| **topic == *output).peekable();
+        let mut limit = None;
+        for name in AGE_LIMITS {
+            if limit.is_none() && own.peek().is_some() {
+                limit = log.setting(&output, name)?.and_then(|ms| ms.parse::<i64>().ok());
             }
-        })
-        .await?;
+        }
+        let Some(limit) = limit else { continue };
+        let oldest = log.timer.now().wall_ms - (limit - AGE_MARGIN_MS.min(limit / 2));
+        own.for_each(|(_, record)| record.timestamp = record.timestamp.max(oldest));
     }
-    Ok(writes)
+    Ok(())
 }
 
 async fn write(log: &mut Log<'_>, mut writer: SourceWriter, step: i64, writes: Writes) -> AttemptResult {

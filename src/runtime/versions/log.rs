@@ -32,6 +32,8 @@ pub(in crate::runtime) struct Log<'a> {
     consumer: Option<Box<dyn Consumer>>,
     producer: Option<Box<dyn Producer>>,
     next: i64,
+    /// The offset of `service`.
+    offset: i64,
     /// Whether retention has deleted all records.
     has_expired: bool,
     /// The last record that has been read. Its generation is zero if there is none.
@@ -57,6 +59,7 @@ impl<'a> Log<'a> {
             consumer: None,
             producer: None,
             next: 0,
+            offset: 0,
             has_expired: false,
             service: Service::default(),
             outcomes: BTreeMap::new(),
@@ -127,14 +130,14 @@ impl<'a> Log<'a> {
         {
             batch
                 .records()
-                .try_for_each(|record| self.apply(record.value.unwrap_or_default()))?;
+                .try_for_each(|record| self.apply(record.offset, record.value.unwrap_or_default()))?;
             self.next = range.start;
         }
         self.consumer = Some(consumer);
         Ok(())
     }
 
-    fn apply(&mut self, bytes: &[u8]) -> Result<()> {
+    fn apply(&mut self, offset: i64, bytes: &[u8]) -> Result<()> {
         let service = serde_json::from_slice::<Service>(bytes)
             .ok()
             .filter(|service| service.format == FORMAT);
@@ -147,7 +150,7 @@ impl<'a> Log<'a> {
         if service.generation > self.service.generation {
             self.outcomes
                 .extend(service.outcome.clone().map(|outcome| (outcome.request, outcome)));
-            self.service = service;
+            (self.service, self.offset) = (service, offset);
         }
         Ok(())
     }
@@ -251,6 +254,21 @@ impl<'a> Log<'a> {
             .into_iter()
             .zip(bounds.into_iter().map(|(first, end)| first..end))
             .collect())
+    }
+
+    /// Returns a setting of a topic that may not exist.
+    pub(super) fn setting(&mut self, topic: &String, name: &str) -> AttemptResult<Option<String>> {
+        match (self.admin).topic_setting(std::slice::from_ref(topic), name, REQUEST_TIMEOUT) {
+            Err(error) if error.is_unknown_topic() => Ok(None),
+            values => Ok(values?.pop().flatten()),
+        }
+    }
+
+    /// Deletes the records before the current one, if the principal may. Each has all versions that there have ever been.
+    pub(super) fn truncate(&mut self) {
+        if let Err(error) = (self.admin).delete_records(&[(self.partition.clone(), self.offset)], REQUEST_TIMEOUT) {
+            tracing::info!(%error, "could not delete the outdated records of {}", self.partition.topic);
+        }
     }
 
     /// Passes the committed records of these ranges to `visit`, each with its partition.

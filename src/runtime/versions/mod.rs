@@ -2,11 +2,18 @@
 //!
 //! Their roles are one record in Kafka ([`service`]), which changes only by compare-and-set ([`log`]). A [`command`] merely
 //! requests a promotion. The candidate's [`coordinator`] takes it through its phases, and every instance's [`runner`] tells its tasks.
+//! The [`plan`] says what the promotion must write, and what it cannot make exact. The [`handover`] carries it out.
 pub(crate) mod command;
+mod comparison;
 mod coordinator;
+mod expiry;
 mod handover;
 pub(in crate::runtime) mod log;
+pub(crate) mod plan;
 mod progress;
+mod replies;
 pub(crate) mod runner;
 pub(crate) mod service;
+mod tables;
+mod timers;
 mod wait;

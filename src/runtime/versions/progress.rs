@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     cluster::{GroupClient, GroupRequest, GroupResponse, NoopWaker, OffsetToCommit, TopicPartition},
+    dsl::engine::RawRecord,
     error::Result,
     runtime::{
         REQUEST_TIMEOUT,
@@ -171,6 +172,22 @@ impl Progress {
             }
         }
         log.scan(ranges, |_, record| include(stamp_time(record.value))).await?;
+        Ok(first)
+    }
+
+    /// Returns the earliest Kafka timestamp among the next records of the sources.
+    pub(super) async fn first_unread(&self, log: &Log<'_>) -> AttemptResult<Option<i64>> {
+        let (sources, mut first) = (self.program(log).sources, None::<i64>);
+        let inputs = self
+            .inputs
+            .iter()
+            .filter(|(partition, _)| sources.contains(&*partition.topic));
+        let heads = inputs.map(|(partition, input)| {
+            let next = input.read().max(input.log.start);
+            (partition.clone(), next..input.log.end.min(next + 20))
+        });
+        let visit = |_, record: RawRecord<'_>| first = first.into_iter().chain([record.timestamp]).min();
+        log.scan(heads.collect(), visit).await?;
         Ok(first)
     }
 

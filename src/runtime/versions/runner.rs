@@ -1,4 +1,5 @@
-//! The thread of a version that follows the record of its service, and coordinates a promotion if that falls to this instance.
+//! The thread of a version that follows the record of its service. On the instance with the first task, it also coordinates
+//! a promotion and deletes expired journal entries.
 use std::{
     cell::{Cell, RefCell},
     ops::ControlFlow,
@@ -9,6 +10,7 @@ use std::{
 
 use super::{
     coordinator::{self, phase_timeout},
+    expiry,
     log::Log,
     service::{Phase, Service, Switch},
     wait::Wait,
@@ -38,8 +40,38 @@ pub(crate) struct VersionRunner {
     watcher: Steps<'static, ()>,
     /// The promotion of this version, as the watcher has last seen it.
     promotion: Rc<RefCell<Option<Switch>>>,
-    /// The request that is being coordinated, and when its next step is due.
-    coordinator: Option<(i64, Steps<'static, ()>, Duration)>,
+    /// With the request that is being coordinated.
+    coordinator: Option<(i64, Job)>,
+    expiry: Option<Job>,
+}
+
+struct Job {
+    steps: Steps<'static, ()>,
+    due: Duration,
+}
+
+impl Job {
+    fn new(
+        b: &Arc<Blueprint>,
+        now: &Rc<Cell<Now>>,
+        code: impl AsyncFnOnce(&Timer, &Blueprint) -> Result<()> + 'static,
+    ) -> Self {
+        let (clock, own) = (now.clone(), b.clone());
+        let clock = unthrottled(&*b.cluster, move || clock.get());
+        Self {
+            steps: Steps::new(clock, async move |timer| code(timer, &own).await),
+            due: Duration::ZERO,
+        }
+    }
+
+    /// Returns when the next step is due.
+    fn step(&mut self, now: Duration) -> Result<Duration> {
+        if now >= self.due {
+            let pause = self.steps.step()?.continue_value();
+            self.due = pause.map_or(Duration::MAX, |pause| now + pause);
+        }
+        Ok(self.due)
+    }
 }
 
 impl VersionRunner {
@@ -56,6 +88,7 @@ impl VersionRunner {
             watcher,
             promotion,
             coordinator: None,
+            expiry: None,
         }
     }
 
@@ -80,35 +113,25 @@ impl VersionRunner {
             return Ok(Next::Stopped);
         };
         let first = self.b.topology.subtopologies().first().map_or(0, |part| part.id);
-        let has_first_task = |_: &Switch| {
-            self.b
-                .owners
-                .assignment()
-                .partitions(first, false)
-                .any(|partition| partition == 0)
-        };
-        let Some(switch) = self.promotion.borrow().clone().filter(has_first_task) else {
-            self.coordinator = None;
+        let has_first_task = (self.b.owners.assignment().partitions(first, false)).any(|partition| partition == 0);
+        if !has_first_task {
+            (self.coordinator, self.expiry) = (None, None);
             return Ok(Next::WaitUntil(now + pause));
-        };
-        self.coordinator.take_if(|(request, ..)| *request != switch.request);
-        let (_, steps, due) = self.coordinator.get_or_insert_with(|| {
-            let (clock, b, request) = (self.now.clone(), self.b.clone(), switch.request);
-            (
-                request,
-                Steps::new(unthrottled(&*b.cluster, move || clock.get()), async move |timer| {
-                    coordinator::run(timer, &b, b.service_name(), &switch).await
-                }),
-                now,
-            )
-        });
-        if now >= *due {
-            *due = steps
-                .step()?
-                .continue_value()
-                .map_or(Duration::MAX, |pause| now + pause);
         }
-        Ok(Next::WaitUntil((*due).min(now + pause)))
+        let expiry = || Job::new(&self.b, &self.now, async |timer, b| expiry::run(timer, b).await);
+        let due = self.expiry.get_or_insert_with(expiry).step(now)?.min(now + pause);
+        let Some(switch) = self.promotion.borrow().clone() else {
+            self.coordinator = None;
+            return Ok(Next::WaitUntil(due));
+        };
+        self.coordinator.take_if(|(request, _)| *request != switch.request);
+        let (_, job) = self.coordinator.get_or_insert_with(|| {
+            let request = switch.request;
+            let run =
+                async move |timer: &Timer, b: &Blueprint| coordinator::run(timer, b, b.service_name(), &switch).await;
+            (request, Job::new(&self.b, &self.now, run))
+        });
+        Ok(Next::WaitUntil(job.step(now)?.min(due)))
     }
 }
 

@@ -1,11 +1,18 @@
 //! The record of a service: its versions, their roles, and the promotion in progress. It is stored as JSON.
+//!
+//! Release 06cfba37 reads it too, and drops the fields with a default when it writes. Their absence must therefore be safe.
 #![allow(missing_docs, reason = "exported only for the command-line tool")]
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use serde::{Deserialize, Serialize};
 
+use super::plan::{Finding, Plan, Verdict};
 pub use crate::task::order::version::versions_topic;
 use crate::{
+    dsl::topology::paths::Paths,
     error::{Error, ErrorKind},
     task::order::version::{Instruction, SourceOffsets, Step},
 };
@@ -40,6 +47,42 @@ pub struct Version {
     pub program: Program,
     /// What its first start has found, by source topic.
     pub origins: BTreeMap<String, Origin>,
+    /// By output table. See [`rows_of`](Self::rows_of).
+    #[serde(default)]
+    pub rows: BTreeMap<String, Rows>,
+    /// See [`Instruction::written_until`].
+    #[serde(default)]
+    pub written_until: BTreeMap<String, i64>,
+}
+
+/// What the rows topic of an output table has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Rows {
+    All,
+    /// Those that the output topic had when an earlier release replaced this version, and all later ones.
+    Saved,
+    /// Only those since the version began to keep them.
+    Recent,
+    /// It has missed updates.
+    Stale,
+}
+
+impl Version {
+    pub(super) fn has_been_live(&self) -> bool {
+        !self.first_results.is_empty()
+    }
+
+    /// An earlier release records nothing, and keeps rows only while it follows.
+    pub(in crate::runtime) fn rows_of(&self, output: &str) -> Rows {
+        let has_kept = (self.follows.iter().flat_map(|follows| &follows.tables)).any(|table| table == output);
+        match self.rows.get(output) {
+            Some(rows) => *rows,
+            None if has_kept && self.has_been_live() => Rows::Saved,
+            None if has_kept => Rows::All,
+            None => Rows::Stale,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +90,7 @@ pub struct Follows {
     pub version: String,
     /// Where it began in the journal of each source that both read.
     pub starts: SourceOffsets,
-    /// The outputs whose rows it keeps.
+    /// The outputs whose rows it has kept since then.
     pub tables: Vec<String>,
 }
 
@@ -72,6 +115,11 @@ pub struct Program {
     pub corrects: bool,
     /// Why it cannot be a follower.
     pub obstacle: Option<String>,
+    /// The tables whose rows expire, with their retention. The target of a sink keeps its rows, so those are not among them.
+    #[serde(default)]
+    pub expiring_tables: BTreeMap<String, i64>,
+    #[serde(default)]
+    pub paths: Option<Paths>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +137,18 @@ pub struct Origin {
     pub whole_since: i64,
     /// It lacks records before this time that the service has processed.
     pub lost_before: Option<i64>,
+    /// Whether those include the last record of a key, so that a table would lack rows.
+    #[serde(default)]
+    pub lacks_rows: bool,
+    /// Like `lost_before`, but a history has replaced those records, as far as it reaches back.
+    #[serde(default)]
+    pub replaced_before: Option<i64>,
+    /// Earlier records were the history of another version.
+    #[serde(default)]
+    pub history_before: Option<i64>,
+    /// Whether the manifest had no record of the warm start.
+    #[serde(default)]
+    pub has_unknown_history: bool,
 }
 
 /// What to do with the results that a dead version may or may not have written.
@@ -110,6 +170,8 @@ pub struct Switch {
     pub to: String,
     pub force: Option<InDoubt>,
     pub accepts_incomplete: bool,
+    #[serde(default)]
+    pub accepts_doubt: bool,
     /// False if `from` has not yet got the replies of its own predecessor.
     pub copies_replies: bool,
     /// The outputs whose rows are saved for `from`, and those that get the rows of `to`.
@@ -129,6 +191,9 @@ pub struct Switch {
     pub remains: Option<(SourceOffsets, SourceOffsets)>,
     /// If forced: the first event time whose results `from` may not have written.
     pub in_doubt_from: Option<i64>,
+    /// Once the roles have changed: the plan that was accepted.
+    #[serde(default)]
+    pub plan: Option<Plan>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -152,6 +217,32 @@ pub struct Outcome {
     pub rejection: Option<String>,
     pub clock: i64,
     pub in_doubt_from: Option<i64>,
+    #[serde(default)]
+    pub findings: Vec<Finding>,
+    /// By output table.
+    #[serde(default)]
+    pub rows: BTreeMap<String, RowCounts>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowCounts {
+    pub written: u64,
+    pub deleted: u64,
+    /// They differ, but the new version lacks the input to judge them.
+    pub left: u64,
+}
+
+impl Outcome {
+    /// Returns the clock times whose results may be repeated or missing.
+    pub fn in_doubt(&self) -> Option<RangeInclusive<i64>> {
+        let near = self.findings.iter().filter_map(|finding| match finding.verdict {
+            Verdict::InDoubt(ms) => Some(((self.clock - ms).max(0), self.clock.saturating_add(ms))),
+            _ => None,
+        });
+        let ranges = near.chain(self.in_doubt_from.map(|from| (from, self.clock)));
+        let (first, last) = ranges.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
+        Some(first..=last)
+    }
 }
 
 impl Switch {
@@ -169,6 +260,7 @@ impl Service {
             to,
             clock,
             in_doubt_from,
+            plan,
             ..
         }) = self.switch.take()
         {
@@ -178,6 +270,8 @@ impl Service {
                 rejection,
                 clock,
                 in_doubt_from,
+                findings: plan.unwrap_or_default().findings,
+                rows: BTreeMap::new(),
             });
         }
     }
@@ -229,18 +323,16 @@ impl Service {
                 clock: switch.clock,
                 remains: switch.remains.clone(),
             },
-            Phase::Publish if switch.to == id => Step::Hold,
-            Phase::Prepare | Phase::Publish => Step::Run,
+            // The rows of both versions must stay as they are.
+            Phase::Publish => Step::Hold,
+            Phase::Prepare => Step::Run,
         });
         Instruction {
             application_id: id.to_owned(),
             generation: self.generation,
             role_since: version.role_since,
-            tables: version
-                .follows
-                .iter()
-                .flat_map(|follows| follows.tables.clone())
-                .collect(),
+            tables: version.program.tables.clone(),
+            written_until: version.written_until.clone(),
             follows: version.follows.clone().map(|follows| (follows.version, follows.starts)),
             step,
         }

@@ -153,6 +153,8 @@ impl Simulation<'_> {
             instance: 0,
             world: world.clone(),
         }));
+        // The checks take what is in doubt from the plan of each switch.
+        let promotion = promotion.accept_doubt().accept_incomplete();
         let request = promotion.timeout(Duration::from_secs(40)).0;
         let clock = move || local_time(lock(&world).now_us, began, 0);
         let mut steps = Steps::new(clock, async move |timer| request.run(timer, &cluster).await);

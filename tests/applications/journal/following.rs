@@ -353,3 +353,45 @@ async fn an_old_row_of_a_table_outlives_its_earlier_updates_and_is_published() {
     site.promote("v2").await;
     assert_eq!(site.values("decisions", "a"), [1, 2, 20]);
 }
+
+#[tokio::test]
+async fn the_copies_in_a_journal_expire_with_their_originals() {
+    let (site, journal) = (Site::new(1), "v1-millstream-journal-payments");
+    let (copying, ages) = (
+        || exact(|b| b.stream::<String, i64>("payments").to("decisions")),
+        [60, 40, 30, 1],
+    );
+    site.write("payments", ages.map(|age| ("a", age, ago(age * DAY))));
+    drain(site.up(site.first(), copying()).await).await;
+    // Give the journal the times of a service that has run for 60 days.
+    let entries: Vec<(Vec<u8>, Vec<u8>)> = site.cluster.read(journal, BytesSerde, BytesSerde).unwrap();
+    site.delete(journal);
+    site.cluster
+        .create_topic(journal, 1, &[("retention.ms", "-1")])
+        .unwrap();
+    let mut writer = site
+        .cluster
+        .writer::<Vec<u8>, Vec<u8>>(journal, BytesSerde, BytesSerde)
+        .unwrap();
+    for ((key, value), age) in entries.into_iter().filter(|(key, _)| key == b"a").zip(ages) {
+        writer.send_at(key, value, ago(age * DAY)).unwrap();
+    }
+    writer.flush().unwrap();
+    // It checks when it starts, and then only every ten minutes.
+    drain(site.up(site.second(), copying()).await).await;
+    let _follower = site.up(site.second(), copying()).await;
+    let kept = || {
+        let mut ages = Vec::new();
+        visit_records(
+            &site.cluster,
+            "v2-millstream-journal-payments",
+            Isolation::ReadCommitted,
+            |entry| {
+                ages.extend((entry.key == Some(b"a")).then(|| (now_ms() - entry.timestamp) / DAY));
+            },
+        );
+        ages
+    };
+    site.until("the expired entries are deleted", || kept() == [30, 1])
+        .await;
+}

@@ -1,10 +1,18 @@
 //! Versions of a service: journals, followers and promotions.
+mod counted_once;
+mod delays;
 mod following;
+mod forced;
 mod large_records;
+mod missing_input;
 mod promotion;
 mod rejections;
 mod sorted;
+mod stored_roles;
+mod tables;
 mod tools;
+
+use std::collections::BTreeMap;
 
 use millstream::{
     cluster::{Isolation, TopicPartition},
@@ -30,6 +38,21 @@ fn totals(payments: &KStream<String, i64>, horizon: u64, factor: i64) -> KStream
     let mut features = Rolling::<i64>::named("card");
     let [sum] = features.sum(&format!("cents_{factor}"), [days(horizon)], move |cents| cents * factor);
     payments.group_by_key().rolling(features, move |_, recent| recent[sum])
+}
+
+/// The sum of each key's values.
+fn sums(records: &KStream<String, i64>) -> KStream<String, i64> {
+    let store = Materialized::named("sums").caching(false);
+    let sums = records.group_by_key().reduce_with(|sum, value| sum + value, store);
+    sums.to_stream().map_values(|sum| sum.unwrap_or(0))
+}
+
+fn rows<const N: usize>(rows: [(&str, i64); N]) -> BTreeMap<String, i64> {
+    rows.map(|(key, value)| (key.to_owned(), value)).into()
+}
+
+async fn settle(app: &KafkaStreams) {
+    app.until_caught_up(TIMEOUT).await.unwrap();
 }
 
 fn service_of(source: impl Into<Consumed<String, i64>>, horizon: u64, factor: i64) -> Topology {
@@ -60,6 +83,8 @@ impl Site {
             &["payments", "labels", "verdicts", "verdicts2", "decisions", "decisions2"],
             partitions,
         );
+        let compacted = [("cleanup.policy", "compact")];
+        env.cluster.create_topic("table", partitions, &compacted).unwrap();
         env.deadline += 3 * TIMEOUT;
         Self(env)
     }
@@ -80,6 +105,23 @@ impl Site {
 
     fn second(&self) -> KafkaStreamsBuilder {
         self.follower("v2", "v1")
+    }
+
+    /// `v2` follows `v1`, and so on.
+    fn v(&self, n: u32) -> KafkaStreamsBuilder {
+        match n {
+            1 => self.first(),
+            _ => self.follower(&format!("v{n}"), &format!("v{}", n - 1)),
+        }
+    }
+
+    /// Returns the rows that a reader of the compacted topic ends with.
+    fn table(&self) -> BTreeMap<String, i64> {
+        let records = self.cluster.read("table", StringSerde, OptionSerde::new(I64Serde));
+        let last = BTreeMap::<String, Option<i64>>::from_iter(records.unwrap());
+        last.into_iter()
+            .filter_map(|(key, value)| Some((key, value?)))
+            .collect()
     }
 
     async fn up(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {

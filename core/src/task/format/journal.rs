@@ -27,10 +27,13 @@ pub fn results_topic(application_id: &str) -> String {
     format!("{application_id}-millstream-results")
 }
 
-/// Returns the compacted topic with the rows that an output topic would have if this follower were live.
+/// Returns the compacted topic with the rows that this version has written to an output table, or would have if it were live.
 pub fn rows_topic(application_id: &str, output: &str) -> String {
     format!("{application_id}-millstream-rows-{output}")
 }
+
+/// In a rows topic, the partition of the output as four big-endian bytes, if it is not that of the record.
+pub const OUTPUT_PARTITION: &str = "millstream.partition";
 
 /// The numbers are stored. The last three kinds are *markers*: their offset is a position in the source partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,6 +32,8 @@ pub struct VersionMarks {
     /// The generation at which the version began to follow, or zero if this input has no `cursor`.
     pub(crate) epoch: i64,
     pub(crate) cursor: Cursor,
+    /// One more than the source offset since which a follower has processed each record without a failure, or zero.
+    pub(crate) counted: i64,
 }
 
 impl VersionMarks {
@@ -50,7 +52,7 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 11] {
+    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 12] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
@@ -63,6 +65,7 @@ impl VersionMarks {
             ("#v-gap", &mut self.cursor.gap_end),
             ("#v-time", &mut self.cursor.written_ms),
             ("#v-seal", &mut self.cursor.sealed),
+            ("#v-once", &mut self.counted),
         ]
     }
 }

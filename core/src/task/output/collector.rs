@@ -229,15 +229,19 @@ impl Collector for TaskCollector {
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
-            // In a follower, which is ordered, only the records of repartition topics have a stamp.
-            if stamped.is_none()
-                && let Some(withholding) = &mut *self.withholding.borrow_mut()
-            {
-                // Its own topics take larger records than the output, where a promotion may have to write this one.
-                self.check_size(target, &outgoing)?;
-                return withholding.send(self, self.task.partition, (&target.name, partition), &record);
+            // In a version, which is ordered, only the records of repartition topics have a stamp.
+            match (&stamped, &mut *self.withholding.borrow_mut()) {
+                (None, Some(withholding)) if withholding.applies_to(&target.name, self.stamper.current()) => {
+                    // Its own topics take larger records than the output, where a promotion may have to write this one.
+                    self.check_size(target, &outgoing)?;
+                    return withholding.send(self, self.task.partition, (&target.name, partition), &record);
+                }
+                (None, Some(withholding)) => {
+                    self.output.send_to_sink(&target.name, &outgoing)?;
+                    withholding.keep_row(self, (&target.name, partition), &record)?;
+                }
+                _ => self.output.send_to_sink(&target.name, &outgoing)?,
             }
-            self.output.send_to_sink(&target.name, &outgoing)?;
             if let SinkTopic::Dynamic(name) = record.topic {
                 self.output.count_if_dead_letter(name);
             }

@@ -1,29 +1,68 @@
-//! Diverts the output of a follower to its own topics.
-use super::{TargetTopic, TaskCollector};
+//! Diverts the output of a follower to its own topics. A version in either role also keeps the rows of its output tables.
+use std::collections::BTreeMap;
+
+use super::{TargetTopic, TaskCollector, partition_of};
 use crate::{
-    cluster::ClusterError,
-    dsl::engine::OutgoingRecord,
-    task::format::journal::{Withheld, results_topic, rows_topic},
+    cluster::{ClusterError, ProducerRecord},
+    dsl::engine::{OutgoingRecord, Stamp},
+    task::format::journal::{OUTPUT_PARTITION, Withheld, results_topic, rows_topic},
 };
 
 pub(crate) struct Withholding {
     results: TargetTopic,
     /// The output topics that are tables, each with the topic of its rows.
     tables: Vec<(String, TargetTopic)>,
+    /// A live version withholds only the results of these topics, each up to a clock.
+    until: Option<BTreeMap<String, i64>>,
     value: Vec<u8>,
 }
 
 impl Withholding {
-    pub(crate) fn new(collector: &TaskCollector, application_id: &str, tables: &[String]) -> Self {
+    /// Returns `None` if there is nothing to do.
+    pub(crate) fn new(
+        collector: &TaskCollector,
+        application_id: &str,
+        tables: &[String],
+        until: Option<&BTreeMap<String, i64>>,
+    ) -> Option<Self> {
         let rows = |topic| collector.copy_target(rows_topic(application_id, topic), Some(topic));
-        Self {
+        (!tables.is_empty() || until.is_none_or(|until| !until.is_empty())).then(|| Self {
             results: collector.copy_target(results_topic(application_id), None),
             tables: tables
                 .iter()
                 .map(|topic| (topic.clone(), rows(topic.as_str())))
                 .collect(),
+            until: until.cloned(),
             value: Vec::new(),
+        })
+    }
+
+    pub(super) fn applies_to(&self, topic: &str, cause: Stamp) -> bool {
+        (self.until.as_ref()).is_none_or(|until| until.get(topic).is_some_and(|clock| cause.time() <= *clock))
+    }
+
+    pub(super) fn keep_row(
+        &self,
+        collector: &TaskCollector,
+        (topic, partition): (&str, i32),
+        record: &OutgoingRecord<'_>,
+    ) -> Result<(), ClusterError> {
+        let Some(((_, rows), key)) = self.tables.iter().find(|(name, _)| name == topic).zip(record.key) else {
+            return Ok(());
+        };
+        // If the output gains partitions, a key must stay where its earlier rows are.
+        let place = |count| match record.partition {
+            Some(chosen) => chosen % count,
+            None => partition_of(record.partition_key.unwrap_or(key), count),
+        };
+        let row = collector.copy_for(rows, place, (Some(key), record.value), record.timestamp, record.headers)?;
+        if row.partition == partition {
+            return collector.send_to(rows, &row);
         }
+        let headers = record.headers.clone();
+        headers.add(OUTPUT_PARTITION, Some(&partition.to_be_bytes()));
+        let headers = Some(&headers);
+        collector.send_to(rows, &ProducerRecord { headers, ..row })
     }
 
     pub(super) fn send(
@@ -51,13 +90,10 @@ impl Withholding {
         .write(&mut self.value);
         let (spread, pair) = (|count| task_partition % count, (key, Some(&*self.value)));
         let result = collector.copy_for(&self.results, spread, pair, collector.wall_ms(), headers)?;
-        if let Some((_, rows)) = self.tables.iter().find(|(name, _)| name == topic && key.is_some()) {
+        if !self.tables.is_empty() {
             // A handler may skip the record, which must then be in neither topic.
             collector.check_size(&self.results, &result)?;
-            collector.send_to(
-                rows,
-                &collector.copy_for(rows, |_| partition, (key, value), timestamp, headers)?,
-            )?;
+            self.keep_row(collector, (topic, partition), record)?;
         }
         collector.send_to(&self.results, &result)
     }

@@ -275,6 +275,7 @@ impl<K: 'static, V: 'static, KT: 'static, VT: 'static, VR: 'static> Join<K, V, K
         let mut store = operator_store(self.named("parts"), Settings::of(Kind::Processor));
         // A move needs drained topics, so no record waits. The new tasks are new senders.
         store.mover = Some(Arc::new(|_, _| Ok(by_key(|_, _| Ok(Destination::Omitted)))));
+        store.memory_ms = 0;
         writer.add_store(store, from_ref(&self.name));
     }
 }

@@ -11,7 +11,7 @@ use super::{
     nodes::{Failure, own_store, store_error},
     outbox::take_child,
     source::count_rejection,
-    token::FirstAttempt,
+    token::{FirstAttempt, time_of},
 };
 use crate::{
     engine::{
@@ -121,7 +121,15 @@ impl<K, V> AdmitRequest<K, V> {
         let is_dead_letter = |token: &[u8]| {
             ticket_of(record.headers).is_some_and(|bytes| Ticket::decode(&bytes).is_ok_and(|own| own.token == token))
         };
-        let admission = match self.known_token(cx, &row, arrival.time)? {
+        let known = self.known_token(cx, &row, arrival.time)?;
+        // Without arrival times, a token has the event time, which need not be the Kafka timestamp.
+        if let Some(token) = known
+            .as_ref()
+            .filter(|_| self.expiry.is_some() || arrival.time == record.timestamp)
+        {
+            cx.following.first_attempt_ms.set(time_of(token));
+        }
+        let admission = match known {
             known if arrival.is_in_history && (known.is_some() || arrival.is_overdue) => Admission::Ignored,
             Some(token) if is_dead_letter(&token) => Admission::DeadLetter,
             Some(token) if is_changed(&token) => Admission::Rejected(CHANGED_VALUE),

@@ -41,6 +41,10 @@ impl DeadlineClock {
         }
     }
 
+    pub(super) fn precedes_first_run(&self, arrival: i64) -> bool {
+        (0..self.serving_since.get()).contains(&arrival)
+    }
+
     /// A request from before the task's first run is judged only by its arrival. Otherwise a reset would count none.
     pub(super) fn has_passed(&self, cx: &TaskContext, deadline: i64, arrival: i64) -> bool {
         let is_past = cx.wall_clock_ms() > deadline;

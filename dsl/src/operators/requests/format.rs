@@ -193,6 +193,16 @@ pub fn is_reply(row: &[u8]) -> bool {
     matches!(ReplyStateSerde.deserialize(row), Ok(ReplyState::Replied(_)))
 }
 
+/// Returns the value and the headers that a row of the reply store gives to the attempt whose reply had the headers `other`.
+pub fn stored_reply(row: &[u8], other: &Headers) -> Option<(Option<Vec<u8>>, Headers)> {
+    let Ok(ReplyState::Replied(Reply { value, headers })) = ReplyStateSerde.deserialize(row) else {
+        return None;
+    };
+    trace_of(other).for_each(|name, value| headers.add(name, value));
+    headers.add(CORRELATION_ID, header(other, CORRELATION_ID).as_deref());
+    Some((value, headers))
+}
+
 pub(super) struct ReplyStateSerde;
 
 impl Serde<ReplyState> for ReplyStateSerde {

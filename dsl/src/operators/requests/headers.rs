@@ -1,5 +1,8 @@
 //! The record headers that callers and applications exchange. The `kafka_` names are those of Spring for Apache Kafka.
-pub use super::{format::is_reply, token::adopted_token};
+pub use super::{
+    format::{is_reply, stored_reply},
+    token::adopted_token,
+};
 
 /// Identifies one attempt, and is copied to its reply.
 pub const CORRELATION_ID: &str = "kafka_correlationId";
@@ -15,6 +18,8 @@ pub const ERROR: &str = "millstream.error";
 pub const NO_RESULT: &str = "millstream.no-result";
 /// The time after which a request must not be processed, as decimal milliseconds since the epoch.
 pub const DEADLINE: &str = "millstream.deadline";
+/// In a reply that a follower withholds, the key of that reply in its store.
+pub const TOKEN: &str = "millstream.token";
 /// Carries an `Arrival` from the source to the store of request IDs.
 pub(super) const ARRIVAL: &str = "millstream.arrival";
 /// The headers that callers set.

@@ -1,10 +1,11 @@
 //! The reply operators: `SendReply` sends results, and `RepeatReply` stores them and sends them to retries.
-use std::{cell::RefCell, rc::Rc, sync::Arc};
+use std::{borrow::Cow, cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
 
 use super::{
     format::{Address, Reply, ReplyState, Ticket, trace_of},
+    headers::TOKEN,
     outbox::Outbox,
     token::FirstAttempt,
 };
@@ -46,6 +47,15 @@ fn drop_result(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, re
     if let Some(count) = warning.borrow_mut().add(cx.wall_clock_ms()) {
         tracing::warn!(task = cx.task_id(), operator, count, "results were dropped: {reason}");
     }
+}
+
+/// A follower names the request of each reply. If a promotion must repeat that reply, it can then write the first one instead.
+fn with_token<'a>(cx: &TaskContext, trace: &'a Headers, token: &[u8]) -> Cow<'a, Headers> {
+    let mut headers = Cow::Borrowed(trace);
+    if cx.following.is_silent.get() {
+        headers.to_mut().add(TOKEN, Some(token));
+    }
+    headers
 }
 
 const SECOND_RESULT: &str =
@@ -116,7 +126,8 @@ impl<K, V> Receiver<K, V> for SendReply<V> {
             self.store
                 .forward(cx, Record::new(&token, &replied, record.timestamp, &trace))
         };
-        let is_sent = self.outbox.send(cx, &address, &reply, &trace, record.timestamp)?;
+        let headers = with_token(cx, &trace, &token);
+        let is_sent = self.outbox.send(cx, &address, &reply, &headers, record.timestamp)?;
         if !is_sent || cx.drops_records(|| store(reply))? {
             store(Reply::unwritable())?;
         }
@@ -221,8 +232,9 @@ impl Receiver<Vec<u8>, ReplyState> for RepeatReply {
         let Some((reply, attempts)) = served.flatten() else {
             return Ok(());
         };
+        let headers = with_token(cx, trace, token);
         attempts
             .iter()
-            .try_for_each(|address| self.outbox.send(cx, address, &reply, trace, timestamp).map(drop))
+            .try_for_each(|address| self.outbox.send(cx, address, &reply, &headers, timestamp).map(drop))
     }
 }

@@ -134,9 +134,13 @@ impl Outbox {
         &self.sink(address).0
     }
 
+    pub(super) fn has_topic(&self, address: &Address) -> bool {
+        self.position(address).is_some()
+    }
+
     /// Checks that a caller may use this address. The error is the reason why not.
     pub(super) fn check(&self, cx: &TaskContext, address: &Address) -> Result<(), String> {
-        if self.position(address).is_none() {
+        if !self.has_topic(address) {
             return Err(format!(
                 "{REPLY_TOPIC} names a topic that the application does not allow; add it with Replies::or_to"
             ));

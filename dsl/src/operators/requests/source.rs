@@ -13,8 +13,10 @@ use super::{
 use crate::{
     engine::{
         DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SinkTopic, Skipped,
-        SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource, following::Admission, murmur2,
-        partition_of_hash, warnings::Throttle,
+        SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource,
+        following::{Admission, FIRST_ATTEMPT},
+        murmur2, partition_of_hash,
+        warnings::Throttle,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
@@ -117,7 +119,9 @@ where
     fn check(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers, id: &[u8]) -> Result<(), String> {
         let mut address = Address::from_headers(headers, id);
         address.check_ids(id)?;
-        if !cx.following.is_admitted.get() {
+        // After a reset, an old request must count again, even if its reply topic has been replaced since.
+        let is_old = self.has_arrival_times && self.clock.precedes_first_run(raw.timestamp);
+        if !cx.following.is_admitted.get() && (!is_old || self.outbox.has_topic(&address)) {
             self.outbox.check(cx, &address)?;
         }
         deadline(headers)?;
@@ -179,6 +183,7 @@ where
         is_in_history: bool,
     ) -> ProcessResult {
         headers.remove(ARRIVAL);
+        headers.remove(FIRST_ATTEMPT);
         let digest = cx
             .exact_rules
             .is_exact

@@ -61,6 +61,12 @@ impl FirstAttempt {
     }
 }
 
+/// Returns the arrival of the first attempt, or else its event time.
+pub(super) fn time_of(token: &[u8]) -> Option<i64> {
+    let tail = token.last_chunk::<12>().filter(|_| unsalted_origin(token).is_none())?;
+    Reader(tail).long().ok()
+}
+
 /// Returns the token under which a new version keeps the reply that another has given under `first`. That is its `own`, unless
 /// a correction has replaced the value: a retry still has the original one.
 pub fn adopted_token(first: &[u8], own: &[u8], partition: i32) -> Vec<u8> {

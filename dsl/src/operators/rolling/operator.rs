@@ -84,6 +84,7 @@ impl<V: 'static> Rolling<V> {
             value: serde.clone(),
         });
         store.memory_ms = plan.retention();
+        store.is_recursive = plan.inputs.iter().any(|input| input.is_conditional);
         store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));
         store.embedded_keys.push(EmbeddedKey::new(&key, key_of));
         store.mover = Some(super::growth::mover(Arc::new(key.clone())));

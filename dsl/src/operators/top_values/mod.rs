@@ -225,7 +225,8 @@ impl<K: 'static, V: 'static, I: 'static, N: Numeric> Definition<K, V, I, N> {
             index.default_backend = true;
             index
         });
-        for store in [lists, scores].into_iter().chain(index) {
+        for mut store in [lists, scores].into_iter().chain(index) {
+            store.memory_ms = top.horizon_ms.unwrap_or(i64::MAX);
             writer.add_store(store, std::slice::from_ref(&top.name));
         }
     }

@@ -128,6 +128,11 @@ impl Analysis {
         &self.time
     }
 
+    /// Whether the clock of a lane triggers the due work of a node, which then has the stamp of its due time.
+    pub(super) fn has_scheduled_work(&self, node: usize) -> bool {
+        self.clocks.get(&node).is_some_and(|clock| clock.lane.is_some())
+    }
+
     /// Returns the repartition topics, by the name of their source node.
     pub(super) fn repartition_topics(&self) -> &HashMap<Arc<str>, InternalTopic> {
         &self.repartition_topics

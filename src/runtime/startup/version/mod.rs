@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use origins::{FollowedJournals, inherit, own_origin};
-use topics::{describe, own_topics};
+use origins::{FollowedJournals, inherit, own_origin, require_cursors};
+use topics::{describe, kept_rows, own_topics};
 
 use super::session::Session;
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
         connect::ConnectorSetup,
         io::retry::AttemptResult,
         shared::role::require_no_role,
-        topics::{Topic, set_retention},
+        topics::{Kind, Topic, set_retention},
         versions::{
             log::Log,
             service::{Program, Service, Version, rejection},
@@ -70,6 +70,7 @@ pub(super) async fn inspect(
             program: version.program,
             ..service.version(id)?.clone()
         };
+        require_cursors(session, &version, &committed).await?;
     } else if let Some(leader) = &config.follow {
         service = Log::find(session.timer, session.cluster, id, (leader, None))
             .await?
@@ -95,11 +96,8 @@ pub(super) async fn inspect(
             .map(|offset| VersionMarks::of_offset(&offset.metadata).step);
         version.role_since = steps.max().unwrap_or(0);
     }
-    for topic in version.program.sources.clone() {
-        if let Entry::Vacant(entry) = version.origins.entry(topic.clone()) {
-            entry.insert(own_origin(session, topology, &topic, has_run || config.move_state_from.is_some()).await?);
-        }
-    }
+    add_origins(session, topology, (&service, &mut version), has_run).await?;
+    version.rows = kept_rows(session, &version)?;
     check_sort_bounds(topology, &service, (id, &version))?;
     if version.follows.is_some() {
         check_follower(&service, &version, connectors)?;
@@ -114,6 +112,23 @@ pub(super) async fn inspect(
         version,
         topics,
     }))
+}
+
+/// Records the sources that the version has not had before, and therefore reads directly.
+async fn add_origins(
+    session: &mut Session<'_>,
+    topology: &Topology,
+    (service, version): (&Service, &mut Version),
+    has_run: bool,
+) -> AttemptResult {
+    let has_gap = has_run || session.config.move_state_from.is_some();
+    let followed = (version.follows.as_ref()).and_then(|follows| service.versions.get_key_value(&follows.version));
+    for topic in &version.program.sources {
+        if let Entry::Vacant(entry) = version.origins.entry(topic.clone()) {
+            entry.insert(own_origin(session, topology, (topic, has_gap), followed).await?);
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the application must keep a journal but does not, or cannot keep one.
@@ -211,6 +226,18 @@ impl Registration {
                 for topic in &self.topics {
                     set_retention(session.admin, topic)?;
                 }
+            }
+            if stored.program.expiring_tables != own.program.expiring_tables {
+                for topic in self.topics.iter().filter(|topic| topic.kind == Kind::Rows) {
+                    if let Err(error) = set_retention(session.admin, topic) {
+                        tracing::warn!(topic = topic.name(), %error, "the rows do not expire like those of their output");
+                    }
+                }
+            }
+            let kept = |(table, rows): (&String, &_)| (table.clone(), *stored.rows.get(table).unwrap_or(rows));
+            stored.rows = own.rows.iter().map(kept).collect();
+            if let Some(follows) = &mut stored.follows {
+                follows.tables.retain(|table| own.rows.contains_key(table));
             }
             stored.program = Program {
                 corrects: stored.program.corrects || own.program.corrects,

@@ -1,23 +1,28 @@
 //! Finds where the input of a new version begins, and what the followed journal no longer has.
 use std::collections::BTreeMap;
 
-use super::topics::journal;
+use super::topics::{journal, setting};
 use crate::{
-    cluster::Isolation,
+    cluster::{Isolation, TopicPartition},
     dsl::{
         engine::Topology,
         topology::manifest::{Exposure, Manifest},
     },
+    error::{Error, ErrorKind},
     runtime::{
         io::{
             manifests::StoredManifest,
             retry::{AttemptResult, Failure, pending},
+            scan::Scan,
         },
-        startup::session::{Session, count_in},
+        startup::session::{Offsets, Session, count_in},
         topics::{Completeness, Topic, read},
         versions::service::{Follows, Origin, Service, Version, rejection},
     },
-    task::order::{HistoryPhase, version::journal_topic},
+    task::order::{
+        HistoryPhase,
+        version::{VersionMarks, journal_topic},
+    },
 };
 
 /// The journals that a version follows, and the settings through which they may have lost records.
@@ -107,23 +112,81 @@ async fn head(session: &mut Session<'_>, topic: &str) -> AttemptResult<Head> {
     })
 }
 
-/// Returns the origin of a source that the version reads directly.
+/// Fails if a follower no longer knows its place in a journal. It would read that from the start, and count each record again.
+pub(super) async fn require_cursors(
+    session: &mut Session<'_>,
+    version: &Version,
+    committed: &Offsets,
+) -> AttemptResult {
+    let (config, followed) = (
+        session.config,
+        version.follows.iter().flat_map(|follows| follows.starts.keys()),
+    );
+    let id = &config.application_id;
+    for topic in followed.filter(|topic| version.program.sources.contains(*topic)) {
+        for (own, retained) in session.bounds(&[journal_topic(id, topic)], Isolation::ReadCommitted)? {
+            let source = TopicPartition::new(topic.as_str(), own.partition);
+            let has_cursor = |offsets: &Offsets| {
+                (offsets.get(&source)).is_some_and(|offset| VersionMarks::of_offset(&offset.metadata).step > 0)
+            };
+            if has_cursor(committed) {
+                continue;
+            }
+            // An entry of its own journal is committed together with a cursor.
+            let mut has_entry = retained.start > 0;
+            let mut scan = Scan::new(session.cluster, id, vec![(own, retained)])?;
+            while !has_entry && let Some(batch) = session.next_batch(&mut scan).await? {
+                has_entry = batch.records().next().is_some();
+            }
+            if has_entry && !has_cursor(&session.committed(id)?) {
+                let message = format!(
+                    "the offsets of the follower {id} have expired or were reset, so its place in the journal is unknown"
+                );
+                let error = Error::new(ErrorKind::OffsetsLost, message).at(source.topic, source.partition);
+                return Err(error
+                    .advised("retire this version, and start a follower with a new application ID")
+                    .into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the records that a topic has deleted can include the last one of a key.
+fn may_lack_rows(session: &mut Session<'_>, topic: &String, head: &Head) -> AttemptResult<bool> {
+    Ok(head.deleted_before.is_some() && setting(session, topic, "cleanup.policy")?.as_deref() != Some("compact"))
+}
+
+/// Returns the origin of a source that the version reads directly. `followed` may have had more of it.
 pub(super) async fn own_origin(
     session: &mut Session<'_>,
     topology: &Topology,
-    topic: &str,
-    has_gap: bool,
+    (topic, has_gap): (&String, bool),
+    followed: Option<(&String, &Version)>,
 ) -> AttemptResult<Origin> {
-    let (source, history) = (head(session, topic).await?, topology.history_plan());
-    let cut_over = history.cut_over.filter(|_| history.topics.contains(topic));
-    Ok(Origin {
+    let (source, history, config) = (head(session, topic).await?, topology.history_plan(), session.config);
+    let cut_over = history.cut_over.filter(|_| history.topics.contains(topic.as_str()));
+    let mut origin = Origin {
         began_ms: session.timer.now().wall_ms,
         has_gap,
         had_warm_start: had_warm_start(session, topic)?,
         partitions: source.starts.len() as i32,
         whole_since: cut_over.or(source.deleted_before).unwrap_or(source.earliest),
         ..Origin::default()
-    })
+    };
+    if origin.had_warm_start {
+        let (_, cut_overs) = session.manifest_and_cut_overs(&config.application_id).await?;
+        origin.has_unknown_history = cut_overs.is_empty();
+    }
+    let followed = followed.filter(|(_, version)| version.program.sources.contains(topic));
+    let theirs = followed.and_then(|(id, version)| Some((id, version.origins.get(topic)?)));
+    if let Some((leader, theirs)) = theirs.filter(|_| cut_over.is_none()) {
+        let (_, cut_overs) = session.manifest_and_cut_overs(leader).await?;
+        let history_end = cut_overs.get(topic).copied().max(theirs.history_before);
+        origin.lost_before = source.deleted_before.max(history_end);
+        origin.lacks_rows = history_end.is_some() || may_lack_rows(session, topic, &source)?;
+    }
+    Ok(origin)
 }
 
 /// Returns whether the tasks of a source have passed a cut-over, in this application or in the one whose state it takes.
@@ -180,7 +243,7 @@ async fn inherited_origin(
     session: &mut Session<'_>,
     topology: &Topology,
     (live, manifest, cut_overs): (&Version, &Manifest, &BTreeMap<String, i64>),
-    topic: &str,
+    topic: &String,
     journal: &Head,
 ) -> AttemptResult<Origin> {
     let (source, history) = (head(session, topic).await?, topology.history_plan());
@@ -188,7 +251,7 @@ async fn inherited_origin(
         live.origins.get(topic).copied().unwrap_or_default(),
         source.starts.len() as i32,
     );
-    if before.partitions < partitions && topology.placed_inputs().any(|input| **input.topic.name() == *topic) {
+    if before.partitions < partitions && topology.placed_inputs().any(|input| **input.topic.name() == **topic) {
         let message = format!(
             "{topic} has gained partitions, so a key has records in several; read it with Consumed::repartition()"
         );
@@ -196,17 +259,19 @@ async fn inherited_origin(
     }
     let known = manifest.whole_since.get(topic).copied();
     // What the live version processed before its journal began comes from the source, which has no history.
-    let history_end = match cut_overs.is_empty() {
-        // After a move from another application ID, only the offsets tell of a warm start, without its sources and time.
-        true => before.had_warm_start.then_some(before.began_ms),
-        false => cut_overs.get(topic).copied(),
-    };
+    // After a move or the loss of the manifest, only the offsets tell of a warm start, without its sources and time.
+    let is_unknown = before.had_warm_start && (cut_overs.is_empty() || before.has_unknown_history);
+    let history_end = (cut_overs.get(topic).copied()).or(is_unknown.then_some(before.began_ms));
     let deleted = source.deleted_before.map(|time| time.min(before.began_ms));
     let gap = deleted.max(history_end).filter(|_| before.has_gap);
     let compacted = session.timer.now().wall_ms - live.program.retention_ms;
-    let compacted = (compacted > before.began_ms && live.program.source_tables.contains(topic)).then_some(compacted);
+    let is_table = live.program.source_tables.contains(topic);
+    let compacted = (compacted > before.began_ms && is_table).then_some(compacted);
+    let lacks_rows = before.lacks_rows
+        || (!is_table && journal.deleted_before.is_some())
+        || (before.has_gap && (history_end.is_some() || may_lack_rows(session, topic, &source)?));
     let lost = before.lost_before.max(journal.deleted_before).max(gap).max(compacted);
-    let cut_over = history.cut_over.filter(|_| history.topics.contains(topic));
+    let cut_over = history.cut_over.filter(|_| history.topics.contains(topic.as_str()));
     if let Some((lost, cut_over)) = lost.zip(cut_over).filter(|(lost, cut_over)| lost > cut_over) {
         let message =
             format!("the journal of {topic} begins at {lost}, after the cut-over {cut_over}; export a newer history");
@@ -220,5 +285,9 @@ async fn inherited_origin(
         partitions,
         whole_since: known.unwrap_or(before.whole_since).max(lost.max(cut_over).unwrap_or(0)),
         lost_before: lost.filter(|_| cut_over.is_none()),
+        lacks_rows: lacks_rows && cut_over.is_none(),
+        replaced_before: before.replaced_before.max(lost.filter(|_| cut_over.is_some())),
+        history_before: before.history_before.max(cut_overs.get(topic).copied()),
+        has_unknown_history: false,
     })
 }

@@ -1,7 +1,8 @@
 //! What a version reads and writes, and the internal topics that it needs for that.
-use std::{slice::from_ref, time::Duration};
+use std::{collections::BTreeMap, slice::from_ref, time::Duration};
 
 use crate::{
+    cluster::Isolation,
     config::StreamsConfig,
     dsl::engine::Topology,
     error::{Error, ErrorKind},
@@ -12,8 +13,9 @@ use crate::{
         shared::topology::{external_names, repartition_topics},
         startup::session::Session,
         topics::Topic,
-        versions::service::Program,
+        versions::service::{Program, Rows, Version},
     },
+    task::order::version::rows_topic,
 };
 
 fn outputs(topology: &Topology) -> Vec<String> {
@@ -26,7 +28,7 @@ fn outputs(topology: &Topology) -> Vec<String> {
 }
 
 /// Returns a setting of a topic that may not exist.
-fn setting(session: &mut Session<'_>, topic: &String, name: &str) -> AttemptResult<Option<String>> {
+pub(super) fn setting(session: &mut Session<'_>, topic: &String, name: &str) -> AttemptResult<Option<String>> {
     match session.admin.topic_setting(from_ref(topic), name, REQUEST_TIMEOUT) {
         Err(error) if error.is_unknown_topic() => Ok(None),
         values => Ok(values?.pop().flatten()),
@@ -39,13 +41,18 @@ pub(super) fn describe(
     connectors: &ConnectorSetup,
     retention: Duration,
 ) -> AttemptResult<Program> {
-    let (declared, mut tables) = (&topology.history_plan().journal, Vec::new());
+    let (declared, mut tables, mut expiring_tables) = (&topology.history_plan().journal, Vec::new(), BTreeMap::new());
     for topic in outputs(topology)
         .into_iter()
         .filter(|topic| topology.follower_computes(topic))
     {
-        let is_compacted = setting(session, &topic, "cleanup.policy")?.is_some_and(|policy| policy.contains("compact"));
-        tables.extend((is_compacted || connectors.keeps_last_value(&topic)).then_some(topic));
+        let policy = setting(session, &topic, "cleanup.policy")?.unwrap_or_default();
+        let has_sink = connectors.keeps_last_value(&topic);
+        if !has_sink && policy.contains("compact") && policy.contains("delete") {
+            let retention = setting(session, &topic, "retention.ms")?.and_then(|ms| ms.parse::<i64>().ok());
+            expiring_tables.extend(retention.filter(|ms| *ms >= 0).map(|ms| (topic.clone(), ms)));
+        }
+        tables.extend((has_sink || policy.contains("compact")).then_some(topic));
     }
     let output = |topic: &String| (topic.clone(), topology.follower_computes(topic));
     Ok(Program {
@@ -66,6 +73,8 @@ pub(super) fn describe(
             .as_millis() as u64,
         corrects: !declared.corrections.is_empty(),
         obstacle: topology.follower_obstacle(),
+        expiring_tables,
+        paths: Some(topology.paths()),
     })
 }
 
@@ -75,7 +84,7 @@ pub(super) fn journal(config: &StreamsConfig, (owner, program): (&str, &Program)
     Topic::journal(config, (owner, source), program.retention_ms, is_table)
 }
 
-/// Returns the topics of a version. Fails if one has fewer partitions than the topic that it copies.
+/// Returns the topics of a version. Fails if a journal has fewer partitions than its source.
 pub(super) fn own_topics(
     session: &mut Session<'_>,
     topology: &Topology,
@@ -84,8 +93,7 @@ pub(super) fn own_topics(
     let (config, mut topics) = (session.config, Vec::new());
     let journals =
         (program.sources.iter()).map(|source| (journal(config, (&config.application_id, program), source), source));
-    let rows = (program.tables.iter()).map(|output| (Topic::rows(config, output), output));
-    for (topic, original) in journals.chain(rows) {
+    for (topic, original) in journals {
         let topic = sized_like(session, topic, from_ref(original))?;
         let partitions = topic.info.partitions;
         if (1..partitions as usize).contains(&session.partitions(from_ref(topic.name()))?.len()) {
@@ -99,12 +107,40 @@ pub(super) fn own_topics(
         }
         topics.push(topic);
     }
+    for output in &program.tables {
+        let rows = Topic::rows(config, output, program.expiring_tables.get(output).copied());
+        topics.push(sized_like(session, rows, from_ref(output))?);
+    }
     let results = Topic::results(config, program.retention_ms);
     topics.extend([
         sized_like(session, results, &outputs(topology))?,
         Topic::versions(config),
     ]);
     Ok(topics)
+}
+
+/// Returns what the rows topic of each output table has.
+pub(super) fn kept_rows(session: &mut Session<'_>, version: &Version) -> AttemptResult<BTreeMap<String, Rows>> {
+    let (config, mut all) = (session.config, BTreeMap::new());
+    let mut is_empty = |topic: &String| -> AttemptResult<bool> {
+        let bounds = session.bounds(from_ref(topic), Isolation::ReadUncommitted)?;
+        Ok(bounds.values().all(|range| range.end == 0))
+    };
+    for output in &version.program.tables {
+        let rows = match version.rows_of(output) {
+            Rows::Stale
+                if !version.rows.contains_key(output) && is_empty(&rows_topic(&config.application_id, output))? =>
+            {
+                match version.follows.is_none() && is_empty(output)? {
+                    true => Rows::All,
+                    false => Rows::Recent,
+                }
+            }
+            known => known,
+        };
+        all.insert(output.clone(), rows);
+    }
+    Ok(all)
 }
 
 /// Gives a topic the highest partition count and record size of the `originals`.

@@ -1,4 +1,5 @@
-//! Runs two plans as versions of one service. The model runs each over all input, and knows nothing of journals or promotions.
+//! Runs two plans as versions of one service. The model runs each over all input, and takes only the cuts from the promotions.
+mod delays;
 mod service;
 
 use std::collections::BTreeSet;
@@ -69,10 +70,15 @@ pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bo
     let service = service::Service::draw(&mut draw);
     let simulator = adjust(service.simulator(seed, &mut draw)?);
     let check = |run: &Run| service.check(run);
-    Ok([
-        topologies,
-        run_checked(&format!("{service:?}"), &simulator, (seed, keeps_trace), &check)?,
-    ])
+    let mut second = run_checked(&format!("{service:?}"), &simulator, (seed, keeps_trace), &check)?;
+    if seed.is_multiple_of(2) {
+        let delays = delays::Delays::draw(&mut draw);
+        let (simulator, check) = (adjust(delays.simulator(seed, &mut draw)?), |run: &Run| {
+            delays.check(run)
+        });
+        second.1 += run_checked(&format!("{delays:?}"), &simulator, (seed, keeps_trace), &check)?.1;
+    }
+    Ok([topologies, second])
 }
 
 fn run_checked(
@@ -163,12 +169,34 @@ fn defined(both: Both<'_>, topic: &str) -> Defined {
         .unwrap_or(Defined::Nothing)
 }
 
-/// Returns the model's records of a topic whose clock is after `after` and up to `until`.
-fn between((plan, results): (&Plan, &Results), topic: &str, (after, until): (i64, i64)) -> Vec<(i64, i64, i64)> {
-    let is_within = |clock: &i64| ORIGIN + clock > after && ORIGIN + clock <= until;
+/// Where the results of a version begin.
+#[derive(Clone, Copy)]
+struct Start {
+    clock: i64,
+    /// Earlier results count too if they are after this timestamp, and the version has withheld them.
+    timestamp: i64,
+    withheld_after: i64,
+}
+
+impl Start {
+    fn at(clock: i64) -> Self {
+        Self {
+            clock,
+            timestamp: i64::MAX,
+            withheld_after: i64::MIN,
+        }
+    }
+}
+
+/// Returns the model's records of a topic from `start` up to the clock `until`.
+fn between((plan, results): (&Plan, &Results), topic: &str, (start, until): (Start, i64)) -> Vec<(i64, i64, i64)> {
+    let is_within = |clock: &i64, time: i64| {
+        let (clock, time) = (ORIGIN + clock, ORIGIN + time);
+        (clock > start.clock || time > start.timestamp) && clock > start.withheld_after && clock <= until
+    };
     let (mut part, [mut output, mut side]) = (results.clone(), results.clocks.each_ref().map(|clocks| clocks.iter()));
-    part.output.retain(|_| output.next().is_some_and(is_within));
-    part.side.retain(|_| side.next().is_some_and(is_within));
+    (part.output).retain(|record| output.next().is_some_and(|clock| is_within(clock, record.time)));
+    (part.side).retain(|(_, record)| side.next().is_some_and(|clock| is_within(clock, record.time)));
     let writers = plan.outputs().into_iter().filter(|output| output.1 == topic);
     writers
         .flat_map(|(node, ..)| expected(plan, &part, node, topic))
@@ -177,16 +205,22 @@ fn between((plan, results): (&Plan, &Results), topic: &str, (after, until): (i64
 
 fn compare(both: Both<'_>, run: &Run, topic: &str, is_table: bool) -> Result<u64, String> {
     let (found, last) = (found(run, topic, ORIGIN), both[run.switches().len() % 2]);
-    let (mut before, mut in_doubt, mut from) = (Vec::new(), Vec::new(), i64::MIN);
+    let (mut before, mut in_doubt, mut from) = (Vec::new(), Vec::new(), Start::at(i64::MIN));
+    let mut previous = i64::MIN;
     for (n, switch) in run.switches().iter().enumerate().filter(|_| !is_table) {
-        let certain = switch.in_doubt_from.map_or(switch.clock, |first| from.max(first - 1));
-        before.extend(between(both[n % 2], topic, (from, certain)));
-        in_doubt = between(both[n % 2], topic, (certain, switch.clock));
-        from = if switch.force == Some(InDoubt::Repeat) {
-            certain
-        } else {
-            switch.clock
+        let certain = (switch.in_doubt_from).map_or(switch.clock, |first| from.clock.max(first - 1));
+        before.extend(between(both[n % 2], topic, (from, certain.min(switch.clock))));
+        in_doubt = between(both[n % 2], topic, (Start::at(certain), switch.clock));
+        from = match switch.plan.as_ref().and_then(|plan| plan.cuts.get(topic)) {
+            Some(cut) => Start {
+                clock: cut.clock,
+                timestamp: cut.timestamp,
+                withheld_after: previous,
+            },
+            None if switch.force == Some(InDoubt::Repeat) => Start::at(certain.min(switch.clock)),
+            None => Start::at(switch.clock),
         };
+        previous = switch.clock;
     }
     let defined = match (is_table, defined(if is_table { [last; 2] } else { both }, topic)) {
         (true, Defined::Sequence | Defined::LastValues) => Defined::LastValues,

@@ -156,7 +156,7 @@ impl Input {
                 journal.cursor.gap_end = start.map_or(0, |_| position);
                 journal.held_cursors.push_back((oldest, journal.cursor));
             }
-            journal.left_over_ms = None;
+            (journal.left_over_ms, journal.counted_from) = (None, None);
             self.position.get_or_insert(0);
         }
         (journal.corrector, journal.reassign_at) = (corrector, Some(Duration::ZERO));

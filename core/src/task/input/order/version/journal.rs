@@ -6,7 +6,8 @@ use crate::{
     cluster::{self, ErrorClass, ProducerRecord, TopicPartition},
     dsl::engine::{
         RawHeaders, RawRecord, TaskGraph,
-        following::{Admission, RawCorrector},
+        following::{Admission, Admitted, FIRST_ATTEMPT, RawCorrector},
+        repeats,
     },
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
@@ -36,6 +37,8 @@ pub(in crate::task::input) struct Journal {
     pub(super) last_entry: Option<(i64, i64)>,
     /// The stamp of the first record that was read from the source after the journal of a dead version.
     pub(super) left_over_ms: Option<i64>,
+    /// The source offset since which a follower has processed each record without a failure.
+    pub(super) counted_from: Option<i64>,
     pub(super) role_since: i64,
     pub(super) epoch: i64,
     pub(super) cursor: Cursor,
@@ -58,6 +61,8 @@ struct Writer {
     topic: TargetTopic,
     value: Vec<u8>,
     headers: Headers,
+    /// For the next entry, if that is a retry.
+    first_attempt_ms: Option<i64>,
 }
 
 impl Writer {
@@ -70,6 +75,10 @@ impl Writer {
     ) -> cluster::Result<()> {
         let key = entry.write(&mut self.value);
         entry.record.headers.read_into(&self.headers);
+        if let Some(time) = self.first_attempt_ms.take() {
+            self.headers.remove(FIRST_ATTEMPT);
+            self.headers.add(FIRST_ATTEMPT, Some(&time.to_be_bytes()));
+        }
         let (collector, pair) = (&self.collector, (Some(key), Some(&*self.value)));
         let record = collector.copy_for(&self.topic, |_| partition, pair, written_ms, &self.headers)?;
         f(collector, &self.topic, &record)
@@ -107,6 +116,7 @@ impl Journal {
                 collector,
                 value: Vec::new(),
                 headers: Headers::new(),
+                first_attempt_ms: None,
             },
             opened,
             gap: input.read_position().filter(|position| {
@@ -114,6 +124,7 @@ impl Journal {
             }),
             last_entry: None,
             left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
+            counted_from: (opened.counted > 0).then(|| opened.counted - 1),
             role_since: 0,
             epoch: opened.epoch,
             cursor: opened.cursor,
@@ -156,6 +167,20 @@ impl Journal {
             sealed: self.cursor.sealed,
             ..cursor
         }
+    }
+
+    /// Whether a record is a replayed dead letter whose original has not failed in this follower.
+    fn has_counted(&self, source: &TopicPartition, record: &RawRecord<'_>, graph: &TaskGraph) -> bool {
+        let Some(original) = graph.replayed_offset((&source.topic, source.partition), record) else {
+            return false;
+        };
+        let has_counted = self.counted_from.is_some_and(|first| first <= original);
+        if !has_counted {
+            let message = "this follower counts a replayed dead letter; if the original record has not failed here, it counts twice";
+            let place = format!("{}-{}, offset {}", source.topic, source.partition, record.offset);
+            repeats::warn(message, place);
+        }
+        has_counted
     }
 
     fn written_ms(&self) -> i64 {
@@ -252,7 +277,7 @@ impl Input {
             self.advance(offset, -1);
             return Ok(());
         };
-        let logged = log_head(self, &mut journal, admission, None);
+        let logged = log_head(self, &mut journal, (admission, None), None);
         pass_logged(self, &mut journal, (offset, -1), timestamp);
         self.journal = Some(journal);
         self.prepare_head();
@@ -310,21 +335,34 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
         EntryKind::InHistory => Admission::InHistory,
         _ => Admission::Processed,
     });
-    let admission = match graph.admit(input.source, record, timestamp, earlier) {
-        Err(e) if e.is_deferral() => return Ok(false),
-        admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
+    let is_tracked = journal.follows() && input.feed.is_live() && journal.has_position() && input.sorter().is_none();
+    let admitted = match is_tracked && journal.has_counted(&input.partition, &record, graph) {
+        true => Admitted {
+            admission: Admission::Processed,
+            ..Admitted::default()
+        },
+        false => match graph.admit(input.source, record, timestamp, earlier) {
+            Err(e) if e.is_deferral() => return Ok(false),
+            admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
+        },
     };
+    journal.counted_from = (is_tracked && !admitted.has_failed).then(|| journal.counted_from.unwrap_or(offset));
     let clock = match &input.order {
         InputOrder::Source(source) if source.floor > source.time => Some(source.floor),
         _ => None,
     };
-    log_head(input, journal, admission, clock)?;
+    log_head(input, journal, (admitted.admission, admitted.first_attempt_ms), clock)?;
     let (stamp, _) = graph.context().collector().stamp(false);
     pass_logged(input, journal, (offset, timestamp), stamp.time());
     Ok(true)
 }
 
-fn log_head(input: &Input, journal: &mut Journal, admission: Admission, clock: Option<i64>) -> Result<()> {
+fn log_head(
+    input: &Input,
+    journal: &mut Journal,
+    (admission, first_attempt_ms): (Admission, Option<i64>),
+    clock: Option<i64>,
+) -> Result<()> {
     let original = journal.buffered.front().and_then(|buffered| buffered.entry);
     let (kind, written_ms) = original.unwrap_or((EntryKind::Record, journal.written_ms()));
     let kind = match admission {
@@ -336,6 +374,7 @@ fn log_head(input: &Input, journal: &mut Journal, admission: Admission, clock: O
     if let Some((kind, record)) = kind.zip(input.head()) {
         let partition = input.partition.partition;
         journal.mark_gap(partition)?;
+        journal.writer.first_attempt_ms = first_attempt_ms;
         journal
             .writer
             .append(partition, &Entry { kind, clock, record }, written_ms)?;

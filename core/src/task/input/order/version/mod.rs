@@ -13,7 +13,7 @@ pub(super) use journal::process;
 
 use super::{InputOrder, Stamp, TaskOrder};
 pub use crate::task::format::{
-    journal::{Entry, EntryKind, Withheld, journal_topic, results_topic, rows_topic, versions_topic},
+    journal::{Entry, EntryKind, OUTPUT_PARTITION, Withheld, journal_topic, results_topic, rows_topic, versions_topic},
     marks::VersionMarks,
 };
 use crate::{
@@ -43,8 +43,10 @@ pub struct Instruction {
     pub role_since: i64,
     /// The version that it follows, and where it starts in each journal. It reads other sources directly.
     pub follows: Option<(String, SourceOffsets)>,
-    /// The output topics whose rows a follower keeps.
+    /// The output topics whose rows it keeps.
     pub tables: Vec<String>,
+    /// Output topics, each with the clock up to which an earlier version has written the results that are due in this one.
+    pub written_until: BTreeMap<String, i64>,
     pub step: Step,
 }
 
@@ -95,8 +97,14 @@ impl TaskOrder {
         version.instruction = instruction.clone();
         let is_follower = instruction.follows.is_some();
         ops.graph.skip_side_effects(is_follower);
-        let withholding = || Withholding::new(&self.collector, &instruction.application_id, &instruction.tables);
-        self.collector.withhold(is_follower.then(withholding));
+        let (id, until) = (&instruction.application_id, &instruction.written_until);
+        let withholding = Withholding::new(
+            &self.collector,
+            id,
+            &instruction.tables,
+            (!is_follower).then_some(until),
+        );
+        self.collector.withhold(withholding);
         for input in &mut *inputs {
             let InputOrder::Source(source) = &mut input.order else {
                 continue;
@@ -217,6 +225,7 @@ impl TaskOrder {
                 .read_position()
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
+            marks.counted = journal.counted_from.map_or(0, |offset| offset + 1);
             if input.feed.is_waiting() {
                 marks.journaled = -1;
             }

@@ -1,0 +1,301 @@
+//! Describes the paths from the sources to each output: what its results depend on, and what delays them. A promotion compares
+//! these descriptions of two versions. They are stored as JSON.
+#![allow(missing_docs, reason = "exported only for the runtime")]
+use std::collections::{BTreeMap, BTreeSet};
+
+use millstream_state::StoreKind;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    StoreBuilder, TopicKind, TopicRef, Topology, TopologyData,
+    manifest::Kind,
+    node::{
+        Node, children, is_internal, operator_parts, owned_stores, parents, store_owner, store_users, timing,
+        topic_readers, with_reachable, with_upstream,
+    },
+    operator::{History, Output, Span, State, Time, Updates},
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Paths {
+    /// What all stores need from each source topic, also those that only serve queries.
+    pub stores: BTreeMap<String, Needs>,
+    /// By topic. The empty name stands for `to_dynamic` and the `side_effects`.
+    pub outputs: BTreeMap<String, OutputPaths>,
+    /// The operators that a follower leaves out.
+    pub side_effects: Vec<String>,
+    /// The source topics whose event time is not their Kafka timestamp.
+    pub extracted_times: BTreeSet<String>,
+    pub cut_over: Option<i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OutputPaths {
+    pub sources: BTreeMap<String, Needs>,
+    /// Sorted.
+    pub holds: Vec<Hold>,
+    /// Whether there is one hold, which emits each result of the output when that is due.
+    pub has_one_due_time: bool,
+    /// The changelogs of the timers upstream, without the application ID.
+    pub timers: Vec<String>,
+    /// Whether an operator upstream acts on event time.
+    pub has_clock: bool,
+    pub skips_history: bool,
+}
+
+/// For how long it matters that records of a source are missing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Needs {
+    pub of_records: Memory,
+    /// If the source is a table, and the last record of each key is there.
+    pub of_updates: Option<Memory>,
+}
+
+/// For how long a record can affect results.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// `i64::MAX` is for ever.
+    pub ms: i64,
+    /// The store that contributes most, if any does.
+    pub store: String,
+    /// A store in which each result decides what counts for later ones, so that an error can outlast `ms`.
+    pub recursive_store: Option<String>,
+    /// Whether state can decide that a record has no result.
+    pub selects: bool,
+}
+
+/// An operator that emits results later than their causes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Hold {
+    pub kind: HoldKind,
+    /// The longest delay without the grace period, such as the size of a window.
+    pub length_ms: i64,
+    pub grace_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HoldKind {
+    /// The final results of windows.
+    Windows,
+    /// The records of a stream-table join, each until its timestamp plus the grace period.
+    Records,
+    Ttl,
+    #[serde(other)]
+    Other,
+}
+
+#[doc(hidden)]
+impl Topology {
+    pub fn paths(&self) -> Paths {
+        let (data, mut ends) = (&*self.inner, BTreeMap::<String, BTreeSet<usize>>::new());
+        for (index, node) in data.nodes.iter().enumerate() {
+            let name = match node.sink_topic() {
+                Some(topic) if !is_internal(topic) => topic.name().to_string(),
+                _ if node.is_dynamic_sink() || node.has_side_effect() => String::new(),
+                _ => continue,
+            };
+            ends.entry(name).or_default().insert(index);
+        }
+        let side_effects = data.nodes.iter().filter(|node| node.has_side_effect());
+        let extracted_times = data.history.journal.extracted_times.iter();
+        Paths {
+            stores: data.needs(None),
+            outputs: BTreeMap::from_iter(ends.into_iter().map(|(name, ends)| (name, data.paths_to(&ends)))),
+            side_effects: side_effects.map(|node| node.name.to_string()).collect(),
+            extracted_times: extracted_times.map(ToString::to_string).collect(),
+            cut_over: data.history.cut_over,
+        }
+    }
+}
+
+/// A memory, and whether any operator on its paths can drop a record.
+type Reach = Option<(Memory, bool)>;
+
+impl TopologyData {
+    fn stores_owned_by(&self, index: usize) -> impl Iterator<Item = &StoreBuilder> {
+        let is_owned = move |store: &&StoreBuilder| store_owner(&self.nodes, &store.spec.name) == Some(index);
+        self.stores.iter().filter(is_owned)
+    }
+
+    fn paths_to(&self, ends: &BTreeSet<usize>) -> OutputPaths {
+        let nodes = &self.nodes;
+        let upstream = BTreeSet::from_iter(ends.iter().flat_map(|end| with_upstream(nodes, *end)));
+        let stores = || upstream.iter().flat_map(|n| self.stores_owned_by(*n));
+        // The parts of a join or a cogroup are one hold.
+        let first_part = |n: usize| operator_parts(nodes, n).min().unwrap_or(n);
+        let holders = BTreeMap::from_iter(
+            upstream
+                .iter()
+                .filter_map(|n| Some((first_part(*n), self.hold_of(*n)?))),
+        );
+        let ttls = stores().filter(|store| store.forwards_expiry).filter_map(|store| {
+            Some(Hold {
+                kind: HoldKind::Ttl,
+                length_ms: store.ttl?.ms,
+                grace_ms: 0,
+            })
+        });
+        let mut holds = Vec::from_iter(holders.values().copied().chain(ttls));
+        holds.sort();
+        let is_holder = |n: usize| holders.contains_key(&first_part(n));
+        let before = |n: usize| if is_holder(n) { Vec::new() } else { parents(nodes, n) };
+        let keeps_due_time = |n: usize| match is_holder(n) {
+            true => self.analysis.has_scheduled_work(n),
+            false => {
+                matches!(nodes[n].operator.time, Time::Unchanged)
+                    && nodes[n].topic_kind() != Some(TopicKind::External)
+                    && owned_stores(nodes, n).next().is_none()
+            }
+        };
+        let since_holds = with_reachable(ends.iter().copied().collect(), before);
+        let timers = stores().filter(|store| store.timer_keys.is_some());
+        OutputPaths {
+            sources: self.needs(Some(ends)),
+            has_one_due_time: holds.len() == 1 && since_holds.into_iter().all(keeps_due_time),
+            holds,
+            timers: Vec::from_iter(timers.filter_map(|store| Some(store.define().changelog?.name.to_string()))),
+            has_clock: stores().any(StoreBuilder::has_deadlines)
+                || upstream.iter().any(|n| timing(&nodes[*n]).is_some()),
+            skips_history: ends.iter().any(|n| nodes[*n].operator.history == History::Skips),
+        }
+    }
+
+    fn hold_of(&self, index: usize) -> Option<Hold> {
+        let (kind, span_ms, grace_ms) = match &self.nodes[index].operator.time {
+            Time::Hold(Some(ms @ 1..)) => (HoldKind::Other, *ms, 0),
+            Time::Clock(own) if own.holds => match own.span {
+                Span::Fixed(ms) if ms == own.grace_ms => (HoldKind::Records, ms, ms),
+                Span::Fixed(ms) => (HoldKind::Other, ms, own.grace_ms),
+                Span::Windows { ms, .. } => (HoldKind::Windows, ms, own.grace_ms),
+                Span::UnlimitedWindows => return None,
+                Span::UpstreamWindows => {
+                    let upstream = with_upstream(&self.nodes, index).into_iter();
+                    let mut timings = upstream.filter_map(|n| timing(&self.nodes[n]));
+                    let windows = timings.rfind(|timing| timing.span.has_windows())?;
+                    (HoldKind::Windows, windows.span.ms()?, windows.grace_ms)
+                }
+            },
+            _ => return None,
+        };
+        Some(Hold {
+            kind,
+            length_ms: span_ms.saturating_sub(grace_ms),
+            grace_ms,
+        })
+    }
+
+    /// Returns the sources that reach one of the `ends`, or without those all sources.
+    fn needs(&self, ends: Option<&BTreeSet<usize>>) -> BTreeMap<String, Needs> {
+        let (mut all, mut known) = (BTreeMap::new(), BTreeMap::new());
+        for topic in self.subtopologies.iter().flat_map(|part| &part.sources) {
+            let TopicRef::External(name) = topic else { continue };
+            let mut memory = |is_table| {
+                let readers = topic_readers(&self.nodes, topic);
+                let reaches = readers.map(|n| self.reach((n, is_table), ends, &mut known));
+                reaches.fold(None, longest).map(|(memory, _)| memory)
+            };
+            if let Some(of_records) = memory(false) {
+                let of_updates = memory(true).filter(|_| self.history.journal.tables.contains(name));
+                all.insert(name.to_string(), Needs { of_records, of_updates });
+            }
+        }
+        all
+    }
+
+    /// With `is_table`, the node gets the last update of each key, so its own rows are right.
+    fn reach(
+        &self,
+        (index, is_table): (usize, bool),
+        ends: Option<&BTreeSet<usize>>,
+        known: &mut BTreeMap<(usize, bool), Reach>,
+    ) -> Reach {
+        if let Some(reach) = known.get(&(index, is_table)) {
+            return reach.clone();
+        }
+        let (nodes, node) = (&self.nodes, &self.nodes[index]);
+        let has_rows = is_table && node.operator.updates != Updates::Every;
+        let parts = Vec::from_iter(operator_parts(nodes, index));
+        let is_written = |store: &&StoreBuilder| {
+            let is_shared = node.operator.state == State::Custom && store.settings.kind() == Kind::Processor;
+            let owner = store_owner(nodes, &store.spec.name);
+            node.uses(store) && (is_shared || owner.is_some_and(|owner| parts.contains(&owner)))
+        };
+        let stores = Vec::from_iter(self.stores.iter().filter(is_written));
+        let readers = stores.iter().flat_map(|store| store_users(nodes, &store.spec.name));
+        let readers = readers.filter(|n| *n > index && !parts.contains(n));
+        let forwarded = children(nodes, index).into_iter();
+        let next = (forwarded.map(|n| (n, has_rows && node.operator.output != Output::Stream)))
+            .chain(readers.map(|n| (n, has_rows && nodes[n].operator.updates == Updates::Last)));
+        let here = ends.is_none_or(|ends| ends.contains(&index)).then(Default::default);
+        let follow = |(n, is_table): (usize, bool)| {
+            let (mut memory, may_drop) = self.reach((n, is_table), ends, known)?;
+            // A join or a filter of a stream has seen updates that are not the last.
+            if has_rows && !is_table && may_drop {
+                (memory.ms, memory.selects) = (memory.ms.max(1), true);
+            }
+            Some((memory, may_drop))
+        };
+        let later = next.map(follow).fold(here, longest);
+        let reach = later.map(|later| match node.stores_replies() {
+            true => later,
+            false => through(node, (&stores, has_rows), later),
+        });
+        known.insert((index, is_table), reach.clone());
+        reach
+    }
+}
+
+/// Returns the reach of a node that writes these stores, given that of the nodes after it.
+fn through(
+    node: &Node,
+    (stores, has_rows): (&[&StoreBuilder], bool),
+    (mut memory, may_drop): (Memory, bool),
+) -> (Memory, bool) {
+    let aggregates = |store: &&StoreBuilder| {
+        let kind = store.settings.kind();
+        matches!(kind, Kind::Table | Kind::WindowedAggregation | Kind::Rolling)
+    };
+    let may_drop = may_drop || (node.operator.updates != Updates::Last && !stores.iter().any(aggregates));
+    let stores = stores.iter().filter(|_| !has_rows);
+    if let Some(store) = stores.clone().find(|store| store.is_recursive) {
+        memory.recursive_store = Some(store.spec.name.to_string());
+    }
+    if let Some((ms @ 1.., store)) = stores.map(|store| (memory_ms(node, store), &store.spec.name)).max() {
+        if ms >= memory.ms {
+            memory.store = store.to_string();
+        }
+        (memory.ms, memory.selects) = (memory.ms.saturating_add(ms), may_drop);
+    }
+    (memory, may_drop)
+}
+
+fn longest(a: Reach, b: Reach) -> Reach {
+    let ((a, a_drops), (b, b_drops)) = match (a, b) {
+        (Some(a), Some(b)) => (a, b),
+        (a, b) => return a.or(b),
+    };
+    let (longer, shorter) = if a.ms >= b.ms { (a, b) } else { (b, a) };
+    let memory = Memory {
+        recursive_store: longer.recursive_store.or(shorter.recursive_store),
+        selects: longer.selects || shorter.selects,
+        ..longer
+    };
+    Some((memory, a_drops || b_drops))
+}
+
+fn memory_ms(node: &Node, store: &StoreBuilder) -> i64 {
+    let is_table = node.operator.output == Output::Table || store.table_source.is_some();
+    let is_custom = node.operator.state == State::Custom;
+    match (store.settings.kind(), &store.spec.kind, store.ttl) {
+        (_, StoreKind::Window { retention_ms, .. }, _) => store.memory_ms.min(*retention_ms),
+        (Kind::Index | Kind::HeldRecords | Kind::JoinBuffer | Kind::Suppression | Kind::UnmatchedRecords, ..) => 0,
+        // A TTL does not limit an aggregate or a custom row, because each update renews it.
+        (kind, _, Some(ttl)) if is_table || (kind == Kind::Processor && !is_custom) => ttl.ms,
+        _ => store.memory_ms,
+    }
+}

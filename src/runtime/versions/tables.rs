@@ -1,0 +1,237 @@
+//! Reconciles an output table between two versions.
+//!
+//! Each version keeps the rows that it writes or withholds. The table's *current* row is the last record of the output
+//! topic. If that topic has no record of the key, it may have expired, and the old version's row counts instead.
+use std::sync::Arc;
+
+use super::{
+    comparison::{Comparison, Digest, Key},
+    log::Log,
+    plan::TableCut,
+    service::{RowCounts, Rows, Switch},
+};
+use crate::{
+    runtime::io::{
+        retry::{AttemptResult, pending},
+        writer::SourceRecord,
+    },
+    task::{
+        order::version::{OUTPUT_PARTITION, rows_topic},
+        partition_of,
+    },
+};
+
+/// Records, each with its topic.
+pub(super) type Writes = Vec<(Arc<str>, SourceRecord)>;
+
+const OUTPUT: usize = 0;
+const OLD: usize = 1;
+const NEW: usize = 2;
+
+type Sides = [Option<Digest>; 3];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Unchanged,
+    Write,
+    Delete,
+    /// The row differs, but the new version lacks the input to judge it.
+    Leave,
+}
+
+#[derive(Clone, Copy)]
+struct Rule {
+    cut: TableCut,
+    may_expire: bool,
+    /// Whether the old version needs the rows for a rollback.
+    saves: bool,
+}
+
+fn differ(a: Option<Digest>, b: Option<Digest>) -> bool {
+    a.and_then(|row| row.value) != b.and_then(|row| row.value)
+}
+
+impl Rule {
+    /// Returns the side that has the current row, if there is one.
+    fn current(&self, sides: Sides) -> usize {
+        match sides[OUTPUT].is_none() && self.may_expire && self.cut.old_rows != Rows::Stale {
+            true => OLD,
+            false => OUTPUT,
+        }
+    }
+
+    fn change(&self, sides: Sides) -> Change {
+        let (cut, current, new) = (&self.cut, sides[self.current(sides)], sides[NEW]);
+        let [old_row, new_row] = [current, new].map(|side| side.filter(|row| row.value.is_some()));
+        let is_right = new.is_none_or(|new| new.timestamp >= cut.writes_from);
+        let (change, is_known) = match (old_row, new_row) {
+            (Some(only), None) | (None, Some(only)) if only.timestamp < cut.retained_from => return Change::Unchanged,
+            (Some(row), None) => {
+                let is_saved = !self.may_expire || row.timestamp >= cut.saved_from;
+                (Change::Delete, is_saved && row.timestamp >= cut.deletes_from)
+            }
+            (None, Some(row)) => (Change::Write, row.timestamp >= cut.creates_from),
+            _ if differ(current, new) => (Change::Write, true),
+            _ => return Change::Unchanged,
+        };
+        if is_right && is_known { change } else { Change::Leave }
+    }
+
+    /// Whether the old version lacks the current row.
+    fn saves(&self, sides: Sides) -> bool {
+        self.saves && differ(sides[self.current(sides)], sides[OLD])
+    }
+
+    /// Whether the new version must take over a row that is left, so that its own rows describe the table. It need not if
+    /// it has none, and the output topic does.
+    fn adopts(sides: Sides) -> bool {
+        sides[OUTPUT].is_none() || differ(sides[NEW], None)
+    }
+}
+
+pub(super) struct Table {
+    topics: [Arc<str>; 3],
+    rule: Rule,
+    comparison: Comparison<3>,
+    /// The rows that the first reading has found to be left.
+    left: u64,
+}
+
+fn digests(key: &Key<3>) -> Sides {
+    key.records.each_ref().map(|record| record.as_ref().map(Digest::of))
+}
+
+impl Table {
+    pub(super) async fn read(
+        log: &mut Log<'_>,
+        switch: &Switch,
+        (output, cut): (&String, TableCut),
+        max_keys: usize,
+    ) -> AttemptResult<Self> {
+        let topics = [
+            output.clone(),
+            rows_topic(&switch.from, output),
+            rows_topic(&switch.to, output),
+        ];
+        let is_published = switch.published_tables.contains(output);
+        if is_published && log.bounds(&topics[NEW..])?.is_empty() {
+            return Err(pending(&format!("the topic {} is missing", topics[NEW])));
+        }
+        let has_lost_records = log.bounds(&topics[..OLD])?.iter().any(|(_, range)| range.start > 0);
+        let rule = Rule {
+            cut,
+            may_expire: has_lost_records || log.setting(output, "cleanup.policy")?.as_deref() != Some("compact"),
+            saves: switch.saved_tables.contains(output),
+        };
+        let mut left = 0;
+        let matters = |sides| match rule.change(sides) {
+            Change::Write | Change::Delete => true,
+            Change::Unchanged => rule.saves(sides),
+            Change::Leave => {
+                left += 1;
+                rule.saves(sides) || Rule::adopts(sides)
+            }
+        };
+        let mut comparison = Comparison::begin(log, topics.clone(), max_keys, matters).await?;
+        if is_published {
+            comparison.read_on(log).await?;
+            comparison.complete(log, [OUTPUT, NEW]).await?;
+        }
+        Ok(Self {
+            topics: topics.map(Arc::from),
+            rule,
+            comparison,
+            left,
+        })
+    }
+
+    pub(super) async fn read_on(&mut self, log: &mut Log<'_>) -> AttemptResult {
+        self.comparison.read_on(log).await
+    }
+
+    /// Returns what gives the old version the current rows. While it runs, it may have a newer row of any recent key.
+    pub(super) fn saves(&self, is_drained: bool) -> Writes {
+        let save = |key: &Key<3>| {
+            let sides = digests(key);
+            let is_due = match (key.is_whole, sides[OUTPUT], sides[OLD]) {
+                (false, None, _) => false,
+                (false, Some(_), None) => self.rule.saves,
+                _ => self.rule.saves(sides),
+            };
+            (is_due && (is_drained || !key.is_recent)).then(|| self.copy(key, self.rule.current(sides), OLD))?
+        };
+        self.comparison.keys().filter_map(save).collect()
+    }
+
+    /// Adds what gives the table the rows of the new version. Neither version may be running.
+    pub(super) async fn publish(&mut self, log: &mut Log<'_>, writes: &mut Writes) -> AttemptResult<RowCounts> {
+        self.comparison.read_on(log).await?;
+        self.comparison.complete(log, [OUTPUT, NEW]).await?;
+        let (rule, mut counts) = (self.rule, RowCounts::default());
+        counts.left = self.left;
+        for key in self.comparison.keys() {
+            let sides = digests(key);
+            let current = rule.current(sides);
+            match rule.change(sides) {
+                Change::Unchanged => {}
+                Change::Leave => writes.extend(Rule::adopts(sides).then(|| self.copy(key, current, NEW)).flatten()),
+                Change::Delete => {
+                    counts.deleted += 1;
+                    writes.extend(self.tombstone(key, current, OUTPUT));
+                }
+                Change::Write => {
+                    counts.written += 1;
+                    writes.extend(self.copy(key, NEW, OUTPUT));
+                    // The table may have had this row before the old version kept rows, so a rollback must not delete it.
+                    let is_unknown = sides[current].is_none() && rule.may_expire && rule.cut.old_rows != Rows::All;
+                    writes.extend((is_unknown && rule.saves).then(|| self.copy(key, NEW, OLD)).flatten());
+                }
+            }
+        }
+        Ok(counts)
+    }
+
+    /// Returns the record that gives the side `to` the row of the side `from`.
+    fn copy(&self, key: &Key<3>, from: usize, to: usize) -> Option<(Arc<str>, SourceRecord)> {
+        match &key.records[from] {
+            Some(record) => Some(self.addressed(record.clone(), key, to)),
+            None => self.tombstone(key, to, to),
+        }
+    }
+
+    /// Returns a record for the side `to` that deletes the row of the side `of`.
+    fn tombstone(&self, key: &Key<3>, of: usize, to: usize) -> Option<(Arc<str>, SourceRecord)> {
+        let mut record = key.records[of].clone()?;
+        record.value = None;
+        record.headers.retain(|(name, _)| name == OUTPUT_PARTITION);
+        Some(self.addressed(record, key, to))
+    }
+
+    fn addressed(&self, mut record: SourceRecord, key: &Key<3>, to: usize) -> (Arc<str>, SourceRecord) {
+        let named = record
+            .headers
+            .extract_if(.., |(name, _)| name == OUTPUT_PARTITION)
+            .last();
+        let named = named.and_then(|(_, bytes)| bytes?.try_into().ok());
+        let (of_output, count) = (
+            named.map_or(record.partition, i32::from_be_bytes),
+            self.comparison.partitions(to),
+        );
+        record.partition = match &key.records[to] {
+            _ if to == OUTPUT => of_output,
+            Some(replaced) => replaced.partition,
+            None if count == self.comparison.partitions(OUTPUT) => of_output,
+            None => partition_of(record.key.as_deref().unwrap_or_default(), count.max(1)),
+        };
+        if record.partition != of_output {
+            let header = (OUTPUT_PARTITION.to_owned(), Some(of_output.to_be_bytes().to_vec()));
+            record.headers.push(header);
+        }
+        if to == OUTPUT {
+            // A versioned table downstream ignores a row that is older than the one that it replaces.
+            let replaced = key.records[..NEW].iter().flatten().map(|record| record.timestamp);
+            record.timestamp = replaced.fold(record.timestamp, i64::max);
+        }
+        (self.topics[to].clone(), record)
+    }
+}

@@ -1,0 +1,94 @@
+//! Compares the pending timers of two versions, whose delays no topology declares. A timer that is pending in only one of
+//! them at the switch fires in both versions or in neither.
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    comparison::{Comparison, Digest},
+    log::Log,
+    plan::{Plan, Verdict},
+    service::{Service, Switch},
+};
+use crate::runtime::io::{retry::AttemptResult, writer::SourceRecord};
+
+/// The changelogs of a timer store in the old and in the new version.
+type Pair = [String; 2];
+
+#[derive(Default)]
+pub(super) struct Timers(BTreeMap<Pair, Comparison<2>>);
+
+/// Returns each output that both versions write, with the timer stores that the old one has for it. Tables are reconciled anyway.
+fn stores(service: &Service, switch: &Switch) -> Vec<(String, Pair)> {
+    let paths = |id: &String| service.versions.get(id)?.program.paths.as_ref();
+    let (Some(old), Some(new)) = (paths(&switch.from), paths(&switch.to)) else {
+        return Vec::new();
+    };
+    let mut pairs = Vec::new();
+    for (output, old) in &old.outputs {
+        let Some(new) = new
+            .outputs
+            .get(output)
+            .filter(|_| !switch.published_tables.contains(output))
+        else {
+            continue;
+        };
+        // A store may have been renamed. Without a successor, it is compared with a topic that does not exist.
+        let mut added = new.timers.iter().filter(|name| !old.timers.contains(name));
+        for name in &old.timers {
+            let successor = (!new.timers.contains(name))
+                .then(|| added.next())
+                .flatten()
+                .unwrap_or(name);
+            let pair = [format!("{}-{name}", switch.from), format!("{}-{successor}", switch.to)];
+            pairs.push((output.clone(), pair));
+        }
+    }
+    pairs
+}
+
+/// Returns the due time of a pending timer. That of a wall-clock timer is negative.
+fn due_time(record: &Option<SourceRecord>) -> Option<i64> {
+    let bytes = record.as_ref()?.value.as_ref()?.first_chunk()?;
+    Some(i64::from_be_bytes(*bytes))
+}
+
+impl Timers {
+    pub(super) async fn read(&mut self, log: &mut Log<'_>, switch: &Switch, max_keys: usize) -> AttemptResult {
+        for pair in BTreeSet::from_iter(stores(&log.service, switch).into_iter().map(|(_, pair)| pair)) {
+            if !self.0.contains_key(&pair) {
+                let is_pending = |side: Option<Digest>| side.is_some_and(|timer| timer.value.is_some());
+                let differs = |[old, new]: [Option<Digest>; 2]| is_pending(old) != is_pending(new);
+                let comparison = Comparison::begin(log, pair.clone(), max_keys, differs).await?;
+                self.0.insert(pair.clone(), comparison);
+            }
+            if let Some(comparison) = self.0.get_mut(&pair) {
+                comparison.read_on(log).await?;
+                comparison.complete(log, [0, 1]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the differences that were read after the drain.
+    pub(super) fn report(&self, service: &Service, switch: &Switch, plan: &mut Plan) {
+        let Switch { from, to, clock, .. } = switch;
+        for (output, pair) in stores(service, switch) {
+            let (mut lost, mut repeated, mut last) = (0, 0, *clock);
+            for key in self.0.get(&pair).into_iter().flat_map(Comparison::keys) {
+                let (count, due) = match key.records.each_ref().map(due_time) {
+                    [Some(due), None] if due > *clock => (&mut lost, due),
+                    [None, Some(due)] if due > *clock => (&mut repeated, due),
+                    _ => continue,
+                };
+                (*count, last) = (*count + 1, last.max(due));
+            }
+            if lost + repeated > 0 {
+                let reason = format!(
+                    "in {}, {lost} timers are pending only in {from} and would never fire, and {repeated} only in {to} and may fire \
+                     a second time; the last is due at {last}",
+                    pair[0]
+                );
+                plan.add(&output, Verdict::InDoubt(last - clock), reason);
+            }
+        }
+    }
+}

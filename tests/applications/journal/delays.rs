@@ -1,0 +1,162 @@
+//! Versions in which the same result is due at different times.
+use super::*;
+
+/// Writes the minute of each window, from the aggregation itself or through `suppress`.
+fn final_minutes(grace: u64, suppresses: bool) -> Topology {
+    exact(|builder| {
+        let cards = builder.stream::<String, i64>("payments").group_by_key();
+        let windows = cards.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(grace)));
+        let counts = match suppresses {
+            true => windows
+                .count_with("counts")
+                .suppress(Suppressed::until_window_closes(BufferConfig::unbounded())),
+            false => windows.emit(EmitStrategy::OnWindowClose).count_with("counts"),
+        };
+        let minutes = counts
+            .to_stream()
+            .map(|w, _| (w.key.clone(), w.window.start % HOUR / MINUTE));
+        minutes.to("decisions");
+    })
+}
+
+fn reminders(delay: u64) -> Topology {
+    exact(|builder| {
+        let payments = builder.stream::<String, i64>("payments");
+        let reminders = payments.process_keyed("open", move |_: &mut i64, event, out| match event {
+            KeyedEvent::Record(n) => out.timer_in(&n.to_string(), minutes(delay)),
+            KeyedEvent::Timer(name) => out.emit(name.parse::<i64>().unwrap()),
+        });
+        reminders.to("decisions");
+    })
+}
+
+fn priced(grace: u64) -> Topology {
+    exact(|builder| {
+        let prices = builder.table_with::<String, i64>("labels", Materialized::named("prices").versioned(days(1)));
+        let (payments, joined) = (builder.stream::<String, i64>("payments"), Joined::named("priced"));
+        let priced = payments.left_join_with(&prices, |_, n, _| *n, joined.grace(minutes(grace)));
+        priced.to("decisions");
+    })
+}
+
+/// Two versions that have got one record for each of the first ten minutes.
+struct Minutes {
+    site: Site,
+    start: i64,
+    apps: [KafkaStreams; 2],
+}
+
+impl Minutes {
+    async fn new(old: Topology, new: Topology) -> Self {
+        let (site, start) = (Site::new(2), ago(5 * HOUR));
+        site.write("payments", (0..10).map(|n| ("a", n, start + n * MINUTE)));
+        let apps = [site.up(site.v(1), old).await, site.up(site.v(2), new).await];
+        Self { site, start, apps }
+    }
+
+    /// Writes `(value, minute)`.
+    async fn process(&self, records: impl IntoIterator<Item = (i64, i64)>) {
+        let records = records
+            .into_iter()
+            .map(|(n, minute)| ("a", n, self.start + minute * MINUTE));
+        self.site.write("payments", records);
+        for app in &self.apps {
+            settle(app).await;
+        }
+    }
+
+    /// Writes the minutes from `next` to 14, makes all results due, and returns them sorted.
+    async fn results(&self, next: i64) -> Vec<i64> {
+        self.process((next..15).map(|n| (n, n))).await;
+        self.site.write("payments", [("z", 0, self.start + HOUR)]);
+        self.process([]).await;
+        let mut numbers = self.site.values("decisions", "a");
+        numbers.sort_unstable();
+        numbers
+    }
+}
+
+#[tokio::test]
+async fn unchanged_delays_give_each_result_once() {
+    for topology in [|grace| final_minutes(grace, false), reminders, priced] {
+        let run = Minutes::new(topology(5), topology(5)).await;
+        run.site.promote("v2").await;
+        assert_eq!(run.results(10).await, Vec::from_iter(0..15));
+    }
+}
+
+#[tokio::test]
+async fn another_grace_period_gives_each_final_result_once() {
+    for (old, new) in [
+        ((5, false), (0, false)),
+        ((0, false), (5, false)),
+        ((5, true), (1, false)),
+        ((1, false), (5, true)),
+    ] {
+        let run = Minutes::new(final_minutes(old.0, old.1), final_minutes(new.0, new.1)).await;
+        run.site.promote("v2").await;
+        assert_eq!(run.results(10).await, Vec::from_iter(0..15), "{old:?} to {new:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_within_the_longer_grace_period_gives_each_final_result_once() {
+    for (old, new) in [(0, 5), (5, 0)] {
+        let run = Minutes::new(final_minutes(old, false), final_minutes(new, false)).await;
+        run.site.promote("v2").await;
+        run.process([(10, 10), (11, 11)]).await;
+        run.site.promote("v1").await;
+        assert_eq!(run.results(12).await, Vec::from_iter(0..15), "{old} to {new}");
+    }
+}
+
+#[tokio::test]
+async fn a_shorter_grace_period_of_a_table_join_gives_each_record_one_result() {
+    let run = Minutes::new(priced(5), priced(1)).await;
+    // Both versions release the first at once, and only the new one the second.
+    run.process([(15, 2), (16, 6)]).await;
+    run.site.promote("v2").await;
+    assert_eq!(run.results(10).await, Vec::from_iter(0..17));
+}
+
+#[tokio::test]
+async fn delays_that_cannot_be_matched_need_consent() {
+    for (old, new, reason) in [
+        (reminders(5), reminders(1), "4 timers are pending only in v1"),
+        (reminders(1), reminders(5), "and 4 only in v2"),
+        (priced(1), priced(5), "for up to 60000 ms in v1 and 300000 ms in v2"),
+    ] {
+        let run = Minutes::new(old, new).await;
+        let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+        for part in ["decisions is in doubt", reason, "--accept-doubt"] {
+            assert_says(&rejection, part);
+        }
+        let promoted = run.site.try_promote(Promotion::of("v2").accept_doubt()).await.unwrap();
+        assert_says(&promoted.caveats[0], reason);
+        assert!(promoted.in_doubt.unwrap().contains(&(run.start + 13 * MINUTE)));
+    }
+}
+
+#[tokio::test]
+async fn a_rejection_at_the_drain_leaves_the_old_version_exact() {
+    let run = Minutes::new(reminders(5), reminders(1)).await;
+    run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_eq!(run.results(10).await, Vec::from_iter(0..15));
+}
+
+#[tokio::test]
+async fn another_event_time_needs_consent() {
+    let counting = |source: Consumed<String, i64>| {
+        exact(|builder| {
+            let windows = builder
+                .stream(source)
+                .group_by_key()
+                .windowed_by(TimeWindows::of(minutes(1)).grace(minutes(1)));
+            unwindowed(&windows.count_with("counts")).to("decisions");
+        })
+    };
+    let by_value = Consumed::topic("payments").event_time(|time: &i64| *time);
+    let run = Minutes::new(counting(Consumed::topic("payments")), counting(by_value)).await;
+    let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "only one version takes the event time of payments");
+}
