@@ -48,8 +48,11 @@ pub(super) fn restrict_comparison(plan: &mut Plan) {
 
 fn of_input(plan: &Plan, n: usize) -> Defined {
     let node = &plan.nodes[n];
+    // With this risk, a merge no longer rejects the records that put a key into two tasks.
+    let is_misplaced = |source: usize| plan.producers(source).misplaces() && plan.upstream(n).contains(&source);
+    let splits_keys = || node.op == Op::Merge && plan.accepts(Risk::OutputOrder) && plan.sources().any(is_misplaced);
     let has_race = node.inputs.len() > 1
-        && (plan.accepts(Risk::Feedback) || (plan.accepts(Risk::Reordering) && follows_call(plan, n)));
+        && (plan.accepts(Risk::Feedback) || splits_keys() || (plan.accepts(Risk::Reordering) && follows_call(plan, n)));
     let best = if has_race { Defined::Records } else { Defined::Sequence };
     let ties = plan.exempts_ties().then(|| ties::limit(plan, n));
     // If one record updates both tables of a join, its responses are a tie that several tasks write.

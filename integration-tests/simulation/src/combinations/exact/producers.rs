@@ -44,6 +44,10 @@ impl Producers {
         }
     }
 
+    pub(super) fn misplaces(self) -> bool {
+        self.partitioner != KeyHash::Murmur2 && !self.is_repartitioned
+    }
+
     pub(super) fn faults(self) -> impl Iterator<Item = &'static str> {
         let faults = [
             (self.partitioner == KeyHash::Crc32, "CRC32"),

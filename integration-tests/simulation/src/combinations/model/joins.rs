@@ -164,7 +164,8 @@ impl Model<'_> {
             if before_primary.contains(&at) {
                 return true;
             }
-            pending.extend(node.inputs.iter().filter(|_| !node.op.has_repartition_topic()));
+            let has_topic = node.op.has_repartition_topic() || super::lanes::makes_round_trip(self.plan, at);
+            pending.extend(node.inputs.iter().filter(|_| !has_topic));
         }
         false
     }

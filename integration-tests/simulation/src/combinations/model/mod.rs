@@ -86,6 +86,8 @@ struct State {
     highest: BTreeMap<i32, i64>,
     /// The unread records of the node's repartition topic, each with the lane and the partition that wrote it.
     topic: Vec<((usize, i32), Record)>,
+    /// The records that a `deduplicate` has sent to the tasks of their IDs, likewise.
+    returning: Vec<((usize, i32), Record)>,
     /// The updates that the foreign side of a join has not read yet, each with its side and the partition that wrote it.
     unjoined: Vec<((usize, i32), Record)>,
 }
@@ -249,11 +251,11 @@ impl Model<'_> {
     /// Delivers the unread records of all repartition topics, in node order. Within a topic, writers go by lane and partition.
     fn read_topics(&mut self) {
         for n in 0..self.states.len() {
+            self.read_returns(n);
             if let Op::ForeignKey { left } = self.plan.nodes[n].op {
                 self.read_subscriptions(n, left);
             }
             let mut records = std::mem::take(&mut self.states[n].topic);
-            // Partition by partition, because that breaks the ties in the topic by ID of a `deduplicate`.
             let partition = |record: &Record| match self.plan.nodes[n].op {
                 Op::ManyKeys => 0,
                 _ => self.plan.internal_partition(record.key.id),
@@ -270,11 +272,32 @@ impl Model<'_> {
                 self.run_overdue_work(n);
             }
         }
+        self.read_returns(self.states.len());
         self.before_sinks.sort_by_key(|(writer, ..)| *writer);
         for (_, n, record) in std::mem::take(&mut self.before_sinks) {
             self.write_side(n, record);
         }
         (0..self.states.len()).for_each(|n| self.remember_table(n));
+    }
+
+    /// Delivers the records of each `deduplicate` whose topics upstream all precede node `next`. A record returns to its task,
+    /// and precedes the other topics there.
+    fn read_returns(&mut self, next: usize) {
+        for n in 0..self.states.len() {
+            let is_unread = |topic: &usize| *topic >= next && self.plan.nodes[*topic].op.has_repartition_topic();
+            if let Op::Deduplicate { within, id } = self.plan.nodes[n].op
+                && !self.states[n].returning.is_empty()
+                && !self.plan.upstream(n).iter().any(is_unread)
+            {
+                let mut records = std::mem::take(&mut self.states[n].returning);
+                records.sort_by_key(|(writer, _)| *writer);
+                for ((_, partition), record) in records {
+                    (self.lane, self.partition) = (self.lanes[n], partition);
+                    self.deduplicate(n, within, id, record);
+                    self.run_overdue_work(n);
+                }
+            }
+        }
     }
 
     /// Returns the current time of an operator that has due work. Work with equal due times runs in node order. While
@@ -403,6 +426,9 @@ impl Model<'_> {
             Op::Timers(timers) => self.process_keyed(n, timers, record),
             Op::Async { calls, .. } => self.call(n, calls, record),
             Op::Rolling(op) => self.rolling(n, op, side, record),
+            Op::Deduplicate { .. } if lanes::makes_round_trip(self.plan, n) => {
+                self.states[n].returning.push(((self.lane, self.partition), record));
+            }
             Op::Deduplicate { within, id } => self.deduplicate(n, within, id, record),
             Op::Collections { ttl, .. } => self.collect(n, ttl, record),
             Op::Window(window) => self.aggregate_windows(n, window, record),

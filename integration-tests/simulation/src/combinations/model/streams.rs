@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::functions::{Event, LIST_LENGTH, Timers, map_field};
 use super::super::plan::{Calls, Identity, RollingOp};
-use super::{DueWork, Model, Record, WorkKind, lanes};
+use super::{DueWork, Model, Record, WorkKind};
 
 impl Model<'_> {
     pub(super) fn process_keyed(&mut self, n: usize, timers: Timers, record: Record) {
@@ -156,12 +156,7 @@ impl Model<'_> {
             Some(_) => {}
             None => {
                 self.states[n].logs[0].push(record);
-                let arrived_in = self.lane;
-                if lanes::makes_round_trip(self.plan, n) {
-                    self.lane = self.lanes[n];
-                }
                 self.forward(n, record);
-                self.lane = arrived_in;
             }
         }
     }
