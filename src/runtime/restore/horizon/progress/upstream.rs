@@ -68,7 +68,7 @@ pub(in crate::runtime::restore::horizon) struct Upstream {
     reports: Option<Reader>,
     look_up_at: Duration,
     /// When a report last arrived or the reader was opened, and when a report last had all outputs.
-    heard_at: Duration,
+    received_at: Duration,
     served_at: Option<Duration>,
     /// Why no report has them.
     cause: String,
@@ -105,7 +105,7 @@ impl Upstream {
             roles_reader: None,
             reports: None,
             look_up_at: Duration::ZERO,
-            heard_at: Duration::ZERO,
+            received_at: Duration::ZERO,
             served_at: None,
             cause: String::new(),
         };
@@ -153,7 +153,7 @@ impl Upstream {
             }
         }
         if !reports.is_empty() {
-            self.heard_at = now;
+            self.received_at = now;
             match self
                 .outputs
                 .values()
@@ -209,7 +209,7 @@ impl Upstream {
             if !exists(&versions) {
                 topics::create(admin, &[Topic::progress(live, &self.b.config)])?;
             }
-        } else if self.reports.is_none() || now > self.heard_at + EXPIRY {
+        } else if self.reports.is_none() || now > self.received_at + EXPIRY {
             let partition = [TopicPartition::new(progress.as_str(), 0)];
             let bounds = admin.offsets(&partition, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
             let (first, end) = bounds.first().copied().unwrap_or_default();
@@ -217,7 +217,7 @@ impl Upstream {
             let earlier = if self.reports.is_none() { EARLIER_REPORTS } else { 0 };
             let start = StartOffset::At(first.max(end - earlier));
             self.reports = Some(Reader::open(&self.b, client, &progress, start)?);
-            self.heard_at = now;
+            self.received_at = now;
             self.cause = "it is not running, its ID is misspelt, or its topology is not exact".to_owned();
         }
         Ok(())
