@@ -48,7 +48,7 @@ fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.add_state_store(Store::<String, i64>::key_value("counts"));
     builder.stream::<String, String>("in").process(Count::default).to("out");
-    let error = Runner::new(&builder.build()?).err().expect("not connected").to_string();
+    let error = Runner::new(&builder.build()?).expect_err("not connected").to_string();
     assert!(
         error.contains("StoreNotConnected in KSTREAM-PROCESSOR-0000000001"),
         "{error}"
@@ -60,7 +60,7 @@ fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
     input::<String>(&builder)
         .process_with(Count::default, processing)
         .to("out");
-    let error = Runner::new(&builder.build()?).err().expect("other types").to_string();
+    let error = Runner::new(&builder.build()?).expect_err("other types").to_string();
     assert!(error.contains("store counts: its types are not"), "{error}");
     Ok(())
 }

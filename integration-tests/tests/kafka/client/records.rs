@@ -187,7 +187,7 @@ fn a_record_that_is_too_large_is_reported_with_its_partition() {
     let handle = producer.topic(&topic).unwrap();
     let value = vec![0; 2 << 20];
     let record = ProducerRecord::new(handle, 0, None, Some(&value));
-    let error = producer.send(&record).err().expect("refused");
+    let error = producer.send(&record).expect_err("refused");
     assert_eq!(
         (error.class, error.partition),
         (ErrorClass::Refused, Some(TopicPartition::new(&*topic, 0)))

@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream::prelude::*;
+use millstream::{
+    client::{Reader, Writer},
+    prelude::*,
+};
 use millstream_integration_tests::kafka::{Signal, send_signal};
 use tempfile::TempDir;
 
@@ -30,8 +33,8 @@ pub(super) struct Application<'a> {
     standby_replicas: u8,
     instances: BTreeMap<usize, Process>,
     dir: TempDir,
-    input: TopicWriter<i64, i64>,
-    output: TopicReader<i64, i64>,
+    input: Writer<i64, i64>,
+    output: Reader<i64, i64>,
     sent: i64,
     /// The values that have no result yet, by key, and when each was sent.
     pending: BTreeMap<(i64, i64), Instant>,

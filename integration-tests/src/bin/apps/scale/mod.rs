@@ -94,7 +94,7 @@ fn traffic(site: &Site, mode: &str, partitions: i32) -> Result<(), BoxError> {
     sleep(PERIOD);
     let ((idle_requests, _), mut records) = (site.proxy.totals(), 0);
     for topic in &topics {
-        site.observer.visit(topic, View::Uncommitted, |record| {
+        site.observer.visit(topic, View::Everything, |record| {
             let partition = TopicPartition::new(topic.as_str(), record.partition());
             records += u64::from(ranges[&partition].contains(&record.offset()));
         })?;
