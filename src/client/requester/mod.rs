@@ -39,7 +39,8 @@ use crate::{
 /// let builder = StreamsBuilder::exact();
 /// builder.requests::<String, i64>("payments", "counts").group_by_key().count().to_stream().reply();
 /// let cluster = MemoryCluster::new();
-/// cluster.create_topics(&["payments", "counts"], 3)?;
+/// cluster.create_request_topics(&["payments"], 3)?;
+/// cluster.create_topics(&["counts"], 3)?;
 /// let app = KafkaStreams::builder("cards").start_on(cluster.clone(), builder.build()?).await?;
 ///
 /// let client = cluster.requester::<String, i64, i64>("payments", "counts")?;

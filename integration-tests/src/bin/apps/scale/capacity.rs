@@ -1,11 +1,10 @@
-//! Runs up to 1,000 partitions on 100 instances in the simulator, checks the results, and counts the traffic of an instance.
+//! Runs many instances in the simulator, checks the results, and counts the reports that each instance reads.
 use millstream::{
-    cluster::memory::RequestKind,
     prelude::*,
     testing::{Faults, Simulator, Stage},
 };
 
-const SIZES: [(i32, usize); 4] = [(30, 3), (120, 12), (300, 30), (1_000, 100)];
+const PARTITIONS_PER_INSTANCE: u32 = 10;
 const RATE: u64 = 10;
 /// The simulated seconds before the input begins, before the count begins, and of the count.
 const START_S: u64 = 60;
@@ -13,21 +12,11 @@ const WARM_UP_S: u64 = 5;
 const PERIOD_S: u64 = 10;
 const RECORDS: i64 = (RATE * (WARM_UP_S + PERIOD_S)).cast_signed();
 const KEYS: i64 = 7;
-const REQUESTS: [RequestKind; 9] = [
-    RequestKind::Admin,
-    RequestKind::Fetch,
-    RequestKind::Produce,
-    RequestKind::AddPartition,
-    RequestKind::AddOffsets,
-    RequestKind::EndTransaction,
-    RequestKind::Heartbeat,
-    RequestKind::CommitOffsets,
-    RequestKind::FetchOffsets,
-];
 
-pub(super) fn run() -> Result<(), BoxError> {
-    println!("| Partitions | Instances | Requests | Reports read | kB of reports read |\n|---|---|---|---|---|");
-    for (partitions, instances) in SIZES {
+pub(super) fn run(sizes: &[i32]) -> Result<(), BoxError> {
+    println!("| Partitions | Instances | Reports read | kB of reports read |\n|---|---|---|---|");
+    for &partitions in sizes {
+        let instances = partitions.unsigned_abs().div_ceil(PARTITIONS_PER_INSTANCE) as usize;
         let builder = StreamsBuilder::exact();
         let groups = builder.stream::<i64, i64>("in").group_by(|_, n| n % KEYS);
         let digests = groups.aggregate_with(
@@ -84,8 +73,8 @@ fn measure(stage: &mut Stage<'_>, (partitions, instances): (i32, usize)) -> Resu
     if found != expected {
         return Err(format!("the {} results differ from the {RECORDS} of the model", found.len()).into());
     }
-    let (requests, reports, kilobytes) = (rates[0] / instances as f64, rates[1], rates[2] / 1_000.0);
-    println!("| {partitions} | {instances} | {requests:.0} | {reports:.0} | {kilobytes:.0} |");
+    let (reports, kilobytes) = (rates[0], rates[1] / 1_000.0);
+    println!("| {partitions} | {instances} | {reports:.0} | {kilobytes:.0} |");
     Ok(())
 }
 
@@ -94,13 +83,12 @@ fn advance(stage: &mut Stage<'_>, simulated_s: u64) -> Result<(), BoxError> {
     errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error.into()))
 }
 
-/// Returns the requests of all instances, and the number and the bytes of the reports, each of which every instance reads.
-fn totals(cluster: &MemoryCluster) -> Result<[u64; 3], BoxError> {
-    let requests = REQUESTS.into_iter().map(|kind| cluster.requests(kind)).sum();
+/// Returns the number and the bytes of the reports, each of which every instance reads.
+fn totals(cluster: &MemoryCluster) -> Result<[u64; 2], BoxError> {
     let reports = cluster.read::<String, String>("app-millstream-progress", StringSerde, StringSerde)?;
     let bytes = reports
         .iter()
         .map(|(key, value)| key.len() + value.len())
         .sum::<usize>();
-    Ok([requests, reports.len() as u64, bytes as u64])
+    Ok([reports.len() as u64, bytes as u64])
 }

@@ -31,8 +31,8 @@ pub(crate) struct Options {
     /// Measure the pauses while instances start, stop and die instead.
     #[arg(long, conflicts_with = "partitions")]
     pauses: bool,
-    /// Simulate up to 1,000 partitions on 100 instances instead.
-    #[arg(long, conflicts_with_all = ["partitions", "pauses"])]
+    /// Simulate one instance for every ten partitions instead, and count their reports.
+    #[arg(long, conflicts_with = "pauses")]
     capacity: bool,
 }
 
@@ -45,7 +45,7 @@ struct Site {
 
 pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
     if options.capacity {
-        return capacity::run();
+        return capacity::run(&options.partitions);
     }
     let ports = free_ports(2)?;
     let (broker, listen) = (ports[0], ports[1]);
