@@ -24,7 +24,7 @@ pub(super) struct Replies(Vec<[[Store; 2]; 2]>);
 
 /// Returns each row of the new version's IDs, with the token and the row of the reply that the old version has given.
 /// A request that the new version has dropped is not among them.
-fn answered(
+fn first_replies(
     [[old_ids, old_replies], [ids, _]]: &[[Store; 2]; 2],
 ) -> impl Iterator<Item = (&SourceRecord, &[u8], &SourceRecord)> {
     ids.rows.iter().filter_map(move |(id, own)| {
@@ -69,7 +69,7 @@ impl Replies {
 
     /// Returns the rows of the first replies, by the new version's tokens.
     pub(super) fn by_token(&self) -> BTreeMap<&[u8], &[u8]> {
-        let all = self.0.iter().flat_map(answered);
+        let all = self.0.iter().flat_map(first_replies);
         BTreeMap::from_iter(all.filter_map(|(own, _, first)| own.value.as_deref().zip(first.value.as_deref())))
     }
 
@@ -77,7 +77,7 @@ impl Replies {
     pub(super) fn publish(&self, writes: &mut Writes) {
         for stores @ [_, [ids, replies]] in &self.0 {
             let [ids_topic, replies_topic] = [ids, replies].map(|store| Arc::<str>::from(store.topic.as_str()));
-            for (own, first_token, first) in answered(stores) {
+            for (own, first_token, first) in first_replies(stores) {
                 let token = adopted_token(first_token, own.value.as_deref().unwrap_or_default(), own.partition);
                 if own.value.as_ref() != Some(&token) {
                     let value = Some(token.clone());

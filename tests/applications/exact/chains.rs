@@ -64,7 +64,7 @@ impl Chain {
 }
 
 async fn until_waiting_for(reader: &KafkaStreams, application: &str) {
-    let holdups = || {
+    let blocked_tasks = || {
         reader
             .metrics_handle()
             .report()
@@ -73,7 +73,7 @@ async fn until_waiting_for(reader: &KafkaStreams, application: &str) {
             .filter_map(|task| task.holdup)
     };
     let is_named =
-        || holdups().any(|holdup| holdup.application.as_deref() == Some(application) && holdup.lasting > seconds(2));
+        || blocked_tasks().any(|task| task.application.as_deref() == Some(application) && task.lasting > seconds(2));
     until("the reader names the application", is_named).await;
 }
 

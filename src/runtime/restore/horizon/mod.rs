@@ -199,7 +199,7 @@ impl HorizonTracker {
         if is_regular {
             progress.follow_readers(&self.layout, now.elapsed);
         }
-        if progress.has_news() && now.elapsed >= self.promises_at {
+        if progress.has_unchecked_reports() && now.elapsed >= self.promises_at {
             let is_short = self.max_delay.is_short();
             let ends = |partitions: &[TopicPartition]| match is_injected("PromiseAtStableOffset") {
                 true => ends_for(admin, partitions, Isolation::ReadCommitted),
@@ -217,7 +217,7 @@ impl HorizonTracker {
                 };
         }
         match next {
-            Next::WaitUntil(at) if progress.has_news() => Next::WaitUntil(at.min(self.promises_at)),
+            Next::WaitUntil(at) if progress.has_unchecked_reports() => Next::WaitUntil(at.min(self.promises_at)),
             next => next,
         }
     }

@@ -57,7 +57,7 @@ pub(super) struct ProgressExchange {
     sent: Option<Report>,
     unreported_since: Option<Duration>,
     /// Whether reports have arrived since the promises were last compared with those in `progress`.
-    has_news: bool,
+    has_unchecked_reports: bool,
     refresh_at: Duration,
     progress: Progress,
 }
@@ -83,7 +83,7 @@ impl ProgressExchange {
             peers: Peers::default(),
             sent: None,
             unreported_since: None,
-            has_news: false,
+            has_unchecked_reports: false,
             refresh_at: Duration::ZERO,
             progress: Progress::default(),
         }
@@ -134,7 +134,7 @@ impl ProgressExchange {
             }
             self.shared.observe_unordered_time(report.unordered_ms);
             self.shared.observe_time(report.seen_ms, now.wall_ms);
-            self.has_news = true;
+            self.has_unchecked_reports = true;
             if self.peers.add(report, now.elapsed) {
                 self.sent = None;
             }
@@ -227,7 +227,7 @@ impl ProgressExchange {
                 .slowest_readers
                 .extend(slowest.map(|stamp| (name.clone(), stamp)));
         }
-        self.has_news |= has_unreported;
+        self.has_unchecked_reports |= has_unreported;
         self.unreported_since = has_unreported.then(|| self.unreported_since.unwrap_or(now));
         if *self.progress.markers != markers {
             self.progress.markers = Arc::new(markers);
@@ -235,8 +235,8 @@ impl ProgressExchange {
         self.shared.publish_progress(self.progress.clone());
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        self.has_news && self.replaces_markers()
+    pub(super) fn has_unchecked_reports(&self) -> bool {
+        self.has_unchecked_reports && self.replaces_markers()
     }
 
     /// Passes the promises on to the threads if they can release a record, and returns whether it did.
@@ -266,7 +266,7 @@ impl ProgressExchange {
             }
         }
         let (ends, has_changed) = (ends(&partitions)?, !partitions.is_empty());
-        self.has_news = false;
+        self.has_unchecked_reports = false;
         if now >= self.refresh_at {
             self.refresh_at = now + REFRESH_INTERVAL;
         }
@@ -283,7 +283,7 @@ impl ProgressExchange {
 
     /// Makes the next call of `follow_promises` cover all partitions, because the instance reads others now.
     pub(super) fn on_new_layout(&mut self) {
-        (self.refresh_at, self.has_news) = (Duration::ZERO, true);
+        (self.refresh_at, self.has_unchecked_reports) = (Duration::ZERO, true);
     }
 }
 
