@@ -56,7 +56,7 @@ pub struct TaskGraph {
     pub(crate) backfill: super::backfill::Backfill,
     pub(crate) calls: AsyncOperators,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
-    pub(crate) clocks: Clocks,
+    pub(crate) clocks: Rc<Clocks>,
     pub(crate) headers: RefCell<Headers>,
 }
 millstream_record::opaque_debug!(TaskGraph);

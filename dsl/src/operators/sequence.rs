@@ -144,6 +144,8 @@ impl Sequence {
         if number > next && !self.is_lost(cx, next)? {
             return Ok(None);
         }
+        // Had the record not been early, it would be an input record of its own.
+        cx.run_overdue_work()?;
         (next..number).for_each(|_| cx.count_dropped_as(DropReason::Other));
         self.put(cx, &row.key, None)?;
         self.update(|progress| (progress.next, progress.held) = (next.max(number), held - 1))?;

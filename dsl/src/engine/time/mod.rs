@@ -12,7 +12,11 @@ pub(super) mod saved;
 pub(crate) mod schedule;
 pub(super) mod stamp;
 
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    rc::{Rc, Weak},
+    sync::Arc,
+};
 
 use super::{
     Change, NodeScope, ProcessError, ProcessResult, Receiver, Record, SinkIndex, TableCache, TableReceiver,
@@ -258,6 +262,8 @@ pub(crate) struct TaskTime {
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
     advanced_stream_time: Cell<Option<i64>>,
+    /// Weak, because the clocks own the context.
+    clocks: RefCell<Weak<Clocks>>,
 }
 
 impl TaskContext {
@@ -291,13 +297,16 @@ impl Clocks {
         timed: Vec<TimedNode>,
         calls: AsyncOperators,
         caches: Vec<TableCache>,
-    ) -> Self {
-        Self {
-            context,
-            timed,
-            calls,
-            caches,
-        }
+    ) -> Rc<Self> {
+        Rc::new_cyclic(|clocks| {
+            context.time.clocks.replace(clocks.clone());
+            Self {
+                context,
+                timed,
+                calls,
+                caches,
+            }
+        })
     }
 
     /// Emits due results in topology order while `has_time` returns true. Returns whether there is something to commit.

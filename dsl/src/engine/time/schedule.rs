@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use super::{Clocks, HasTime, TimedNode};
-use crate::engine::{ProcessError, Stamp, TaskGraph, mutants::is_injected};
+use crate::engine::{ProcessError, ProcessResult, Stamp, TaskContext, TaskGraph, mutants::is_injected};
 
 /// The scheduling state of an operator with due work.
 pub(crate) struct Scheduled {
@@ -188,6 +188,19 @@ impl Clocks {
     pub fn next_due_time(&self) -> Option<i64> {
         let times = self.scheduled(InputOrigin::Lane(None)).map(|(node, _)| node.due_time());
         times.min().filter(|time| *time < i64::MAX)
+    }
+}
+
+impl TaskContext {
+    /// Runs the work that was already due when it was scheduled, as happens between two input records with one stamp.
+    pub(crate) fn run_overdue_work(&self) -> ProcessResult {
+        let Some(clocks) = self.time.clocks.borrow().upgrade() else {
+            return Ok(());
+        };
+        let (stamp, lane) = self.collector().stamp(false);
+        while clocks.run_earliest_due_work(InputOrigin::Lane(Some(lane)), Stamp::default(), &mut || true)? {}
+        self.collector().set_stamp((stamp, lane));
+        Ok(())
     }
 }
 

@@ -311,6 +311,16 @@ fn a_source_that_is_processed_on_its_own_expires_no_row_of_another() {
 }
 
 #[test]
+fn overdue_timers_fire_between_the_responses_that_a_foreign_key_join_has_held() {
+    run_with_operator(4_329_327_058_538, "foreign-key join");
+}
+
+#[test]
+fn ties_of_deduplicate_precede_those_of_a_foreign_key_join() {
+    run_with_operator(4_269_197_494_972, "foreign-key join");
+}
+
+#[test]
 fn exact_combinations_are_rejected_or_equal_the_model() {
     let first = Mode::Exact.first_seed();
     let tally = run_without_failure(first..first + 30);

@@ -16,7 +16,7 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
     let (mut origins, mut topics) = (Vec::<BTreeSet<usize>>::new(), Vec::new());
     for (n, node) in plan.nodes.iter().enumerate() {
         let upstream = BTreeSet::from_iter(node.inputs.iter().flat_map(|input| &origins[*input]).copied());
-        if node.op.repartitions() || makes_round_trip(plan, n) || upstream.is_empty() {
+        if node.op.has_repartition_topic() || makes_round_trip(plan, n) || upstream.is_empty() {
             topics.extend(upstream.into_iter().map(|writer| (writer, n)));
             origins.push([n].into());
         } else {
