@@ -265,8 +265,8 @@ impl Completeness {
         }
         let witnesses = Witnesses::new(topic.name(), topic.needed_ms(Danger::Deletion));
         if witnesses.prove_loss(committed, retained.start, now_ms) {
-            let cause = "the store still needs one of them, so its retention.ms or retention.bytes is too low; with \
-                DESCRIBE_CONFIGS, start-up finds that in time";
+            let cause = "one of them was a row that the store still needs, so its retention.ms or retention.bytes is too \
+                low, unless that row has been updated since; with DESCRIBE_CONFIGS, start-up finds such a setting in time";
             return Ok(Some(cause.to_owned()));
         }
         Ok(match current {

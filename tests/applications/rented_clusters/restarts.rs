@@ -162,3 +162,51 @@ async fn a_late_first_record_does_not_hide_what_a_size_limit_has_deleted() {
     site.lose_disk();
     assert_refused(site.add(1, now - 5 * DAY, topology()).await, "retention.bytes=10");
 }
+
+#[tokio::test]
+async fn a_finished_warm_start_does_not_need_its_position() {
+    const POSITIONS: &str = "v1-millstream-positions";
+    let (site, cut_over) = (Site::new(FIXED, &["in", "out"]), ago(HOUR));
+    site.topic(POSITIONS, &[]);
+    let add = async |cents| {
+        site.write("in", &[("a", cents, ago(0))]);
+        let history = MemoryInput::new(vec![("a".to_owned(), 100_i64, cut_over - DAY)]);
+        let topology = exact(|builder| {
+            let cents = builder.stream(Consumed::<String, i64>::topic("in").history_before(cut_over));
+            let totals = cents.group_by_key().reduce_with(|sum, cents| sum + cents, "totals");
+            totals.to_stream().to("out");
+        });
+        site.run(site.app("v1").history("in", history), topology).await.unwrap();
+        site.values("out").pop()
+    };
+    assert_eq!(add(10).await, Some(110));
+    site.expire(POSITIONS);
+    assert_eq!(add(1).await, Some(111));
+}
+
+#[tokio::test]
+async fn the_brokers_timestamps_are_refused_in_a_changelog_whose_updates_feed_windows() {
+    let (site, time) = (Site::new(FIXED, &["in", "out"]), ago(5 * HOUR));
+    let windows_of_totals = || {
+        topology(|builder| {
+            builder.event_time(EventTime::ordered());
+            let cents = builder.stream::<String, i64>("in").group_by_key();
+            let updates = cents.reduce_with(|sum, cents| sum + cents, "totals").to_stream();
+            let windows = (updates.group_by_key()).windowed_by(TimeWindows::of(hours(1)).grace(hours(1)));
+            let counts = windows.count().to_stream();
+            counts
+                .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
+                .to("out");
+        })
+    };
+    site.topic(
+        TOTALS,
+        &[
+            ("cleanup.policy", "compact"),
+            ("message.timestamp.type", "LogAppendTime"),
+        ],
+    );
+    assert_eq!(site.add(1, time, windows_of_totals()).await, Ok(Some(1)));
+    site.lose_disk();
+    assert_refused(site.add(1, time, windows_of_totals()).await, "LogAppendTime");
+}

@@ -450,6 +450,13 @@ async fn a_journal_that_is_compacted_at_once_gives_no_wrong_follower() {
         .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn gaps_reveal_a_compacted_journal_of_a_stream_without_its_settings() {
+    let site = shop_site(BLIND);
+    site.topic("v1-millstream-journal-orders", &[("cleanup.policy", "compact")]);
+    assert_refused(restore_and_promote(&site).await, "includes compact");
+}
+
 mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn no_wrong_setting_of_any_topic_gives_a_wrong_result() {

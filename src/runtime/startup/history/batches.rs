@@ -44,6 +44,14 @@ impl Position {
         }
     }
 
+    /// Takes the place of a position that has expired.
+    pub(super) fn of_processed_history(cut_over: i64) -> Self {
+        Self {
+            is_complete: true,
+            ..Self::start(cut_over)
+        }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         // The struct has only numbers and a flag, so serialization cannot fail.
         serde_json::to_vec(self).unwrap_or_default()

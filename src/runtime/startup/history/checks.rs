@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    cluster::Isolation,
+    cluster::{Isolation, TopicPartition},
     dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
     runtime::{
@@ -20,7 +20,7 @@ use crate::{
         },
         topics::{self, Topic},
     },
-    task::partition_of,
+    task::{order::HistoryPhase, partition_of},
 };
 
 /// The number of records at the end of each source partition whose keys are checked.
@@ -87,6 +87,19 @@ pub(super) fn create_topics(
         &[history, Topic::positions(config, &config.application_id)],
     )?;
     Ok(())
+}
+
+/// Returns whether the history `topic` has been loaded, and no task depends on it or on the cut-over any more.
+pub(super) fn has_outlived_history(session: &mut Session<'_>, source: &str, topic: &str) -> AttemptResult<bool> {
+    let bounds = session.bounds(&[topic.to_owned()], Isolation::ReadUncommitted)?;
+    if bounds.values().all(|range| range.end == 0) {
+        return Ok(false);
+    }
+    let committed = session.committed(&session.config.application_id)?;
+    Ok(bounds.keys().all(|history| {
+        let offset = committed.get(&TopicPartition::new(source, history.partition));
+        offset.is_some_and(|offset| HistoryPhase::of_offset(&offset.metadata) == Some(HistoryPhase::Done))
+    }))
 }
 
 /// Checks, before a load starts, that the application has neither loaded history nor processed input.

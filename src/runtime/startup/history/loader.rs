@@ -117,7 +117,13 @@ impl Loader {
                 .poll(session.cluster, session.admin, Isolation::ReadCommitted)
         };
         poll_to_completion(session.timer, self.config.startup_timeout, poll).await?;
-        if let Some(position) = self.stored_position()?.filter(|position| position.is_complete) {
+        let position = match self.stored_position()? {
+            None if checks::has_outlived_history(session, &self.source, &self.topic)? => {
+                Some(Position::of_processed_history(self.cut_over))
+            }
+            stored => stored,
+        };
+        if let Some(position) = position.filter(|position| position.is_complete) {
             self.stage = Stage::Done(position);
             return Ok(false);
         }
