@@ -238,6 +238,11 @@ pub trait Cluster: Send + Sync {
     fn sampler_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         self.consumer_of(group_id, config, waker)
     }
+    /// Like `consumer_of`, for a consumer that follows one quiet partition, and needs each record at once.
+    #[doc(hidden)]
+    fn listener_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        self.consumer_of(group_id, config, waker)
+    }
     /// Creates a consumer that knows [`Consumer::first_gap`], if the ordinary ones do not and the cluster has another kind.
     #[doc(hidden)]
     fn gap_finder(&self, _config: &ConsumerConfig, _waker: Arc<dyn Waker>) -> Result<Option<Box<dyn Consumer>>> {
@@ -286,6 +291,9 @@ impl<C: Cluster + ?Sized> Cluster for Arc<C> {
     }
     fn sampler_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         (**self).sampler_of(group_id, config, waker)
+    }
+    fn listener_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        (**self).listener_of(group_id, config, waker)
     }
     fn gap_finder(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Option<Box<dyn Consumer>>> {
         (**self).gap_finder(config, waker)
@@ -907,12 +915,17 @@ pub trait Admin: Send {
         isolation: Isolation,
         timeout: Duration,
     ) -> Result<Vec<(i64, i64)>>;
+    /// Returns the high watermark of each partition. It can take half the requests of `offsets`.
+    #[doc(hidden)]
+    fn high_watermarks(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
+        let bounds = self.offsets(partitions, Isolation::ReadUncommitted, timeout)?;
+        Ok(bounds.into_iter().map(|(_, end)| end).collect())
+    }
     /// Returns the log end offset of each partition, which includes records that are not replicated yet. The default
     /// implementation returns the high watermark.
     #[doc(hidden)]
     fn log_end_offsets(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
-        let bounds = self.offsets(partitions, Isolation::ReadUncommitted, timeout)?;
-        Ok(bounds.into_iter().map(|(_, end)| end).collect())
+        self.high_watermarks(partitions, timeout)
     }
 
     /// Returns the first offset of each partition with a timestamp at or after `since_ms` (milliseconds since the

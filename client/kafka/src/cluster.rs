@@ -310,6 +310,22 @@ impl Cluster for KafkaCluster {
         }
     }
 
+    #[cfg_attr(
+        not(feature = "rdkafka"),
+        expect(unused_variables, reason = "only librdkafka names a group")
+    )]
+    fn listener_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        match &self.records {
+            #[cfg(feature = "rdkafka")]
+            RecordClient::Rdkafka(_) => self.consumer_of(group_id, config, waker),
+            RecordClient::Native { consumers, .. } => {
+                let settings = consumer::Settings::for_listener();
+                let shared = consumers.with_request_timeout(consumers.request_timeout() + settings.max_wait());
+                Ok(Box::new(NativeConsumer::new(shared, config, settings, waker)))
+            }
+        }
+    }
+
     /// librdkafka skips transaction markers silently, so they look like gaps.
     #[cfg(feature = "rdkafka")]
     fn gap_finder(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Option<Box<dyn Consumer>>> {

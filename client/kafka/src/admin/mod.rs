@@ -469,6 +469,12 @@ impl Admin for WireAdmin {
         })
     }
 
+    fn high_watermarks(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
+        self.run(timeout, partitions.to_vec(), |pool, partitions| {
+            list_offsets(pool, partitions, Some(Isolation::ReadUncommitted), LATEST).boxed()
+        })
+    }
+
     fn log_end_offsets(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
         self.run(timeout, partitions.to_vec(), |pool, partitions| {
             list_offsets(pool, partitions, None, LATEST).boxed()

@@ -82,6 +82,10 @@ impl Shared {
         })
     }
 
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.settings.request_timeout
+    }
+
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = &self.runtime.0 {
             runtime.spawn(task);

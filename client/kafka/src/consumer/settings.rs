@@ -41,6 +41,14 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// With only one partition, a long wait delays no other fetch.
+    pub(crate) fn for_listener() -> Self {
+        Self {
+            wait_ms: 2_500,
+            ..Self::default()
+        }
+    }
+
     /// How long a healthy broker may delay its response to a fetch.
     pub(crate) fn max_wait(&self) -> std::time::Duration {
         std::time::Duration::from_millis(self.wait_ms.unsigned_abs().into())

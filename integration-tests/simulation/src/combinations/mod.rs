@@ -174,6 +174,7 @@ impl Mode {
             Self::Ordered => &[
                 "PromisePassesDueWork",
                 "PromiseWithoutEndOffset",
+                "EndOffsetBeforePromise",
                 "PromiseAtStableOffset",
                 "PromiseBeforeCommit",
                 "DueWorkKeepsLastStamp",

@@ -40,9 +40,10 @@ pub(super) fn topics(topology: &Topology) -> Vec<(u32, TopicRef)> {
 pub(super) fn look_up(
     admin: &mut dyn Admin,
     (topology, application_id): (&Topology, &str),
+    topics: &[(u32, TopicRef)],
     tasks: &BTreeSet<TaskId>,
 ) -> cluster::Result<Option<Layout>> {
-    let (plan, topics) = (topology.order_plan(), topics(topology));
+    let plan = topology.order_plan();
     let names = Vec::from_iter(topics.iter().map(|(_, topic)| topic.full_name(application_id)));
     let counts = BTreeMap::from_iter(admin.partition_counts(&names, REQUEST_TIMEOUT)?);
     let count = |topic: &TopicRef| counts.get(&topic.full_name(application_id)).copied().filter(|n| *n > 0);

@@ -36,7 +36,7 @@ use crate::{
         self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker,
     },
     dsl::{
-        engine::{Topology, mutants::is_injected, repeats},
+        engine::{TopicRef, Topology, mutants::is_injected, repeats},
         topology::manifest::progress_topic,
     },
     error::{Error, ErrorKind, Result},
@@ -53,8 +53,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between two horizons. Each costs a request to every broker and a promise from every idle task.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Each horizon makes every idle source task commit its offset, so a large topology has longer intervals between them.
-const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(2);
-const MAX_INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(4);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,6 +66,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keeps the horizons up to date. It runs on the state updater's thread, which may wait for brokers.
 pub(crate) struct HorizonTracker {
     topology: Topology,
+    /// See [`layout::topics`].
+    topics: Vec<(u32, TopicRef)>,
     application_id: String,
     shared: Arc<SharedHorizon>,
     state: Arc<StateMachine>,
@@ -177,6 +179,7 @@ impl HorizonTracker {
             unscheduled_time: None,
             upcoming_times: VecDeque::new(),
             time: -1,
+            topics,
         }))
     }
 
@@ -202,7 +205,8 @@ impl HorizonTracker {
         if progress.has_unchecked_reports() && now.elapsed >= self.promises_at {
             let is_short = self.max_delay.is_short();
             let ends = |partitions: &[TopicPartition]| match is_injected("PromiseAtStableOffset") {
-                true => ends_for(admin, partitions, Isolation::ReadCommitted),
+                true => (admin.offsets(partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT))
+                    .map(|bounds| bounds.into_iter().map(|(_, end)| end).collect()),
                 false => end_offsets(admin, partitions, is_short),
             };
             self.promises_at = now.elapsed
@@ -290,7 +294,7 @@ impl HorizonTracker {
     fn update_layout(&mut self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<()> {
         let tasks = self.shared.tasks();
         if (tasks != self.tasks || now >= self.layout_at)
-            && let Some(layout) = layout::look_up(admin, (&self.topology, &self.application_id), &tasks)?
+            && let Some(layout) = layout::look_up(admin, (&self.topology, &self.application_id), &self.topics, &tasks)?
         {
             (self.tasks, self.layout_at) = (tasks, now + REFRESH_INTERVAL);
             if layout != self.layout {
@@ -355,7 +359,7 @@ impl HorizonTracker {
         let interval = INTERVAL_PER_PARTITION * sources.map(|input| input.partitions.unsigned_abs()).sum();
         match self.max_delay.is_short() {
             true => Duration::ZERO,
-            false => interval.min(self.max_delay.get() / 2).min(MAX_INTERVAL),
+            false => interval.min(self.max_delay.get()).min(MAX_INTERVAL),
         }
     }
 
@@ -525,13 +529,8 @@ fn end_offsets(admin: &mut dyn Admin, partitions: &[TopicPartition], is_short: b
     match partitions {
         [] => Ok(Vec::new()),
         _ if is_short => admin.log_end_offsets(partitions, REQUEST_TIMEOUT),
-        _ => ends_for(admin, partitions, Isolation::ReadUncommitted),
+        _ => admin.high_watermarks(partitions, REQUEST_TIMEOUT),
     }
-}
-
-fn ends_for(admin: &mut dyn Admin, partitions: &[TopicPartition], isolation: Isolation) -> cluster::Result<Vec<i64>> {
-    let bounds = admin.offsets(partitions, isolation, REQUEST_TIMEOUT)?;
-    Ok(bounds.into_iter().map(|(_, end)| end).collect())
 }
 
 /// Rounds a time down to a coarse step. Each advance makes every task commit a promise.

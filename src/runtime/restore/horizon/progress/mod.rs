@@ -60,6 +60,8 @@ pub(super) struct ProgressExchange {
     has_unchecked_reports: bool,
     refresh_at: Duration,
     progress: Progress,
+    /// Only an injected bug uses them.
+    earlier_ends: BTreeMap<TopicPartition, i64>,
 }
 
 impl ProgressExchange {
@@ -86,6 +88,7 @@ impl ProgressExchange {
             has_unchecked_reports: false,
             refresh_at: Duration::ZERO,
             progress: Progress::default(),
+            earlier_ends: BTreeMap::new(),
         }
     }
 
@@ -272,6 +275,10 @@ impl ProgressExchange {
         }
         for ((partition, promises), end) in partitions.into_iter().zip(promises).zip(ends) {
             let end = if is_injected("PromiseWithoutEndOffset") { 0 } else { end };
+            let end = match is_injected("EndOffsetBeforePromise") {
+                true => self.earlier_ends.insert(partition.clone(), end).unwrap_or(0),
+                false => end,
+            };
             Arc::make_mut(&mut self.progress.promises).insert(partition, ReportedPromises { promises, end });
         }
         if has_changed {

@@ -30,7 +30,7 @@ impl Reader {
             TopicPartition::new(topic, 0),
             ConsumerConfig::new(client_id, Isolation::ReadUncommitted),
         );
-        let mut consumer = (b.cluster).consumer_of(&b.config.application_id, &config, waker.clone())?;
+        let mut consumer = (b.cluster).listener_of(&b.config.application_id, &config, waker.clone())?;
         consumer.assign(&partition, start)?;
         Ok(Self {
             partition,
