@@ -369,6 +369,14 @@ macro_rules! settings {
 }
 
 impl KafkaStreamsBuilder {
+    /// Makes a small topology report its promises as a large one does, for the fault tests.
+    #[cfg(feature = "failpoints")]
+    #[doc(hidden)]
+    pub fn without_markers(mut self) -> Self {
+        self.config.order_limits.marker_partitions = 0;
+        self
+    }
+
     settings! {
         /// See [`StreamsConfig::bootstrap_servers`].
         bootstrap_servers(servers: impl Into<String>);

@@ -146,7 +146,7 @@ fn run(options: &Options) -> ChaosResult<bool> {
         return Ok(true);
     }
     let mut env = ChaosEnv::start(&app, options.seed)?;
-    if options.classic {
+    if options.classic || options.exact {
         env.use_classic_groups();
     }
     if options.librdkafka {
@@ -154,6 +154,9 @@ fn run(options: &Options) -> ChaosResult<bool> {
     }
     if options.operators {
         env.use_operators();
+    }
+    if options.exact {
+        env.use_exact_topology();
     }
     let outcomes = run_all(&mut env, &scenarios, options, begin, limit)?;
     let text = format_report(&run_info(options, &outcomes, begin), &outcomes);
@@ -192,6 +195,9 @@ fn run_info(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunInfo 
     }
     if options.operators {
         command.push_str(" --operators");
+    }
+    if options.exact {
+        command.push_str(" --exact");
     }
     let _ = write!(command, " --seed {}", options.seed);
     let injected: u64 = outcomes.iter().map(|o| o.injected).sum();

@@ -106,8 +106,8 @@ impl Execution<'_> {
             instances: Vec::new(),
             options,
         };
-        if self.env.operators && !COUNT_ONLY.contains(&self.outcome.id) {
-            app.arguments.push("--operators".to_owned());
+        if !COUNT_ONLY.contains(&self.outcome.id) {
+            app.arguments.extend_from_slice(&self.env.operators);
         }
         for index in 0..app.options.instances {
             app.start(index, &[])?;

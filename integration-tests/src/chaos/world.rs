@@ -34,8 +34,8 @@ pub struct ChaosEnv {
     pub(super) environment: Vec<(String, String)>,
     /// Arguments of every application process.
     pub(super) arguments: Vec<String>,
-    /// Whether the application runs with `--operators`, in the scenarios that support it.
-    pub(super) operators: bool,
+    /// The arguments that add operators to the application, in the scenarios that support them.
+    pub(super) operators: Vec<String>,
     /// The time allowed for the application to recover from a fault.
     pub(super) recovery_bound: Duration,
     /// The read position in each broker's log file.
@@ -93,7 +93,7 @@ impl ChaosEnv {
             app_binary: app.to_owned(),
             environment: Vec::new(),
             arguments: Vec::new(),
-            operators: false,
+            operators: Vec::new(),
             recovery_bound: RECOVERY_BOUND,
             dir: Some(TempDir::with_prefix("millstream-chaos-")?),
             logs_read: [LogPosition::default(); BROKERS],
@@ -129,7 +129,12 @@ impl ChaosEnv {
 
     /// Makes new applications pass their records through an ordered chain of stateful operators before counting them.
     pub fn use_operators(&mut self) {
-        self.operators = true;
+        self.operators.push("--operators".to_owned());
+    }
+
+    /// Makes the topology with those operators exact.
+    pub fn use_exact_topology(&mut self) {
+        self.operators.push("--exact".to_owned());
     }
 
     /// Overrides [`RECOVERY_BOUND`], so that a scenario that is expected to fail ends sooner.

@@ -25,6 +25,9 @@ pub struct Options {
     /// Add ordering, deduplication, rolling features, timers, a TTL and async calls to the application.
     #[arg(long)]
     pub operators: bool,
+    /// Build that topology with `exact()`, in the classic group that is its default.
+    #[arg(long, requires = "operators", conflicts_with = "classic")]
+    pub exact: bool,
     /// The seed of all random choices.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

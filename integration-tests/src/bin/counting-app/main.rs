@@ -41,6 +41,9 @@ struct Args {
     /// Order the repartition topic, and pass the records through further stateful operators.
     #[arg(long, requires = "sequenced")]
     operators: bool,
+    /// Build an exact topology. With the feature `failpoints`, all its promises go through the progress topic.
+    #[arg(long, requires = "operators")]
+    exact: bool,
     #[arg(long)]
     client_id: Option<String>,
     #[arg(long, default_value_t = 10_000)]
@@ -113,7 +116,10 @@ fn user_code(value: &str, patched: bool) -> Result<String, String> {
 }
 
 fn topology(args: &Args) -> Result<Topology, Failure> {
-    let builder = StreamsBuilder::new();
+    let builder = match args.exact {
+        true => StreamsBuilder::exact(),
+        false => StreamsBuilder::new(),
+    };
     if args.sequenced {
         let (patched, processing_time) = (args.patched, Duration::from_millis(args.slow_ms));
         let timestamps = if args.skip_timestamps {
@@ -131,7 +137,10 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
             })
             .select_key(|key: &String, _| key.clone());
         if args.operators {
-            builder.event_time(EventTime::ordered());
+            match args.exact {
+                true => builder.accept(Risk::WallClock),
+                false => builder.event_time(EventTime::ordered()),
+            }
             values = operators::chain(&values);
         }
         values
@@ -219,6 +228,10 @@ async fn run(args: &Args, begin: Instant) -> Result<(), Failure> {
         builder = builder
             .group_protocol(GroupProtocol::Classic)
             .join_kafka_streams(args.join_kafka_streams);
+    }
+    #[cfg(feature = "failpoints")]
+    if args.exact {
+        builder = builder.without_markers();
     }
     if args.librdkafka {
         builder = builder.client(Client::Rdkafka);
