@@ -48,10 +48,13 @@ impl<K, V> Consumed<K, V> {
     /// processed in timestamp order, each once that application has committed all results up to its time. While it is down
     /// or behind, the source waits, and so do the other sources. Speeds, restarts and promotions then change no result.
     ///
-    /// The other application needs no change, but it must be the only producer of the topic. If it has versions, name any
+    /// The other application must be the only producer of the topic. If it has versions, name any
     /// of them. This one needs the ACL `READ` on its topics with the prefix `APP-millstream-`, and creates
     /// `APP-millstream-progress` if that is missing.
     ///
+    /// - A table that it writes straight to the topic can skip updates. If operators here depend on them, the source waits,
+    ///   and the log says how to get them all.
+    /// - The topic must keep its timestamps: `LogAppendTime` is an error.
     /// - Its time advances only with its own input. If that can be quiet while other sources here are not, give it
     ///   `EventTime::close_when_idle`.
     /// - If it holds results, such as those of final windows, this source stays behind its clock by that hold.

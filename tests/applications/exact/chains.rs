@@ -5,7 +5,9 @@ use std::ops::Range;
 use millstream::{prelude::*, versions::Promotion};
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{TIMEOUT, caught_up_app, close, cluster_with, delete_topic, running_app, until, write_timed};
+use crate::support::{
+    TIMEOUT, caught_up_app, close, cluster_with, delete_topic, running_app, set_topic_config, until, write_timed,
+};
 
 struct Chain {
     cluster: MemoryCluster,
@@ -143,4 +145,101 @@ fn options_that_contradict_it_are_rejected() {
     assert!(error(StreamsBuilder::new(), |source| source).contains("written_by requires"));
     assert!(error(StreamsBuilder::exact(), |source| source.sort_within(seconds(1))).contains("move sort_within"));
     assert!(error(StreamsBuilder::exact(), |source| source.event_time(|time| *time)).contains("remove the extractor"));
+}
+
+/// Starts an application that copies `payments` to `scores`, and `logs` to `archive`.
+async fn start_copier(chain: &Chain) -> KafkaStreams {
+    let builder = StreamsBuilder::exact();
+    builder.stream::<String, i64>("payments").to("scores");
+    builder.stream::<String, i64>("logs").to("archive");
+    running_app(chain.app("scorer"), &chain.cluster, builder.build().unwrap()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unrelated_copy_does_not_advance_the_time_of_an_output() {
+    let chain = Chain::new();
+    chain.cluster.create_topics(&["logs", "archive"], 1).unwrap();
+    write_timed(&chain.cluster, "logs", [("line", 0, 3_600_000)]);
+    let (reader, _scorer) = (chain.start_reader("scorer").await, start_copier(&chain).await);
+    chain.pay(0..100);
+    chain.assert_sorted(100).await;
+    tokio::time::sleep(seconds(3)).await;
+    chain.pay(100..200);
+    chain.assert_sorted(200).await;
+    assert_eq!(reader.metrics().records_out_of_order, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_needs_every_update_waits_for_a_table_that_skips_some() {
+    let chain = Chain::new();
+    let start_scorer = async |skips: bool| {
+        let builder = StreamsBuilder::exact();
+        let latest = builder
+            .stream::<String, i64>("payments")
+            .group_by_key()
+            .reduce(|_, n| *n);
+        let updates = latest.to_stream();
+        if skips { updates } else { updates.filter(|_, _| true) }.to("scores");
+        caught_up_app(chain.app("scorer"), &chain.cluster, builder.build().unwrap()).await
+    };
+    chain.pay(0..10);
+    let (reader, scorer) = (chain.start_reader("scorer").await, start_scorer(true).await);
+    until_waiting_for(&reader, "scorer").await;
+    tokio::time::sleep(seconds(2)).await;
+    assert_eq!(chain.read("ranks"), [0; 0]);
+    close(scorer).await;
+    let _scorer = start_scorer(false).await;
+    chain.pay(10..500);
+    chain.assert_sorted(500).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_brokers_timestamps_stop_a_reader() {
+    let chain = Chain::new();
+    set_topic_config(&chain.cluster, "scores", "message.timestamp.type", "LogAppendTime");
+    let reader = chain.start_reader("scorer").await;
+    write_timed(&chain.cluster, "scores", [("card", 1, 1_000)]);
+    until("the reader has stopped", || reader.error().is_some()).await;
+    let error = reader.error().unwrap().to_string();
+    assert!(error.contains("message.timestamp.type=CreateTime"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_awaits_the_partitions_that_its_topic_gains() {
+    let chain = Chain::new();
+    chain.cluster.create_topics(&["logs", "archive"], 1).unwrap();
+    let start_reader = async || {
+        let builder = StreamsBuilder::exact();
+        let scores = builder.stream(Consumed::<String, i64>::from("scores").written_by("scorer"));
+        let all = scores.select_key(|_, _| String::new());
+        all.repartition_with(Repartitioned::named("all").partitions(1))
+            .to("ranks");
+        running_app(chain.app("reader"), &chain.cluster, builder.build().unwrap()).await
+    };
+    let (reader, scorer) = (start_reader().await, start_copier(&chain).await);
+    chain.pay(0..100);
+    chain.assert_sorted(100).await;
+    close(scorer).await;
+    chain.cluster.add_partitions("scores", 8).unwrap();
+    chain.pay(100..200);
+    let _scorer = start_copier(&chain).await;
+    until("the scores are written", || chain.read("scores").len() == 200).await;
+    tokio::time::sleep(seconds(2)).await;
+    drop(reader.close(CloseOptions::default()).await);
+    let _reader = start_reader().await;
+    chain.assert_sorted(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_stay_in_the_topic_while_their_application_reports_nothing() {
+    let chain = Chain::new();
+    write_timed(&chain.cluster, "scores", (0..50_000).map(|n| ("card", n, 1_000 + n)));
+    let reader = chain.start_reader("scorer").await;
+    until_waiting_for(&reader, "scorer").await;
+    let tasks = reader.metrics_handle().report().tasks;
+    let held: u64 = tasks
+        .iter()
+        .filter_map(|task| Some(task.holdup.as_ref()?.records))
+        .sum();
+    assert!((1_000..10_000).contains(&held), "{held} records are held");
 }

@@ -21,6 +21,14 @@ impl Inputs {
         let Some(input) = self.all.get_mut(n) else {
             return Ok(None);
         };
+        if input.order.follows_writer() && records.has_append_time() {
+            let message =
+                "the records have the brokers' timestamps, but written_by follows the event time of their application";
+            let error = Error::new(ErrorKind::Configuration, message).task(ops.name.clone());
+            return Err(error.at(input.partition.topic.clone(), input.partition.partition).advised(
+                "set message.timestamp.type=CreateTime on the topic and have that application write it again, or remove written_by",
+            ));
+        }
         if let Some(limit) = input.limit {
             input.add_records_below(limit, records);
             return Ok(None);

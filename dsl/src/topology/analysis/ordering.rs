@@ -164,7 +164,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
 }
 
 /// Returns the nodes that get the updates of a store only when its cache is flushed.
-fn after_cache(nodes: &Nodes, store: &StoreBuilder) -> BTreeSet<usize> {
+pub(super) fn after_cache(nodes: &Nodes, store: &StoreBuilder) -> BTreeSet<usize> {
     let emits_updates = |owner: &usize| store.spec.caching && store.forwards_expiry && !nodes[*owner].holds_results();
     let owner = store_owner(nodes, &store.spec.name).filter(emits_updates);
     owner.map_or_else(BTreeSet::new, |owner| descendants(nodes, owner))

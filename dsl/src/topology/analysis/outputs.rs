@@ -4,9 +4,14 @@ use std::{
     sync::Arc,
 };
 
+use super::ordering::after_cache;
 use crate::{
     engine::mutants::is_injected,
-    topology::{TopicRef, Topology},
+    topology::{
+        TopicKind, TopicRef, Topology,
+        node::{children, dependents, reachable_from, topic_readers, with_reachable},
+        operator::Updates,
+    },
 };
 
 /// How one output topic is written. Not a stable interface.
@@ -16,6 +21,9 @@ pub struct OutputPlan {
     pub subtopologies: BTreeSet<u32>,
     /// How far the timestamp of a result can be behind the time at which it is written.
     pub hold_ms: i64,
+    /// Whether it gets only some updates of a table: because of a record cache, or of a foreign-key join.
+    pub is_cached: bool,
+    pub skips_joined_rows: bool,
 }
 
 #[doc(hidden)]
@@ -23,6 +31,10 @@ impl Topology {
     /// Returns the plan of each output topic. `None` stands for the topics that are chosen per record, which may be any.
     pub fn output_plans(&self) -> BTreeMap<Option<Arc<str>>, OutputPlan> {
         let (nodes, mut plans) = (&self.inner.nodes, BTreeMap::<_, OutputPlan>::new());
+        let cached = BTreeSet::from_iter(self.inner.stores.iter().flat_map(|store| after_cache(nodes, store)));
+        let unobserved = Some(TopicKind::Responses { is_observed: false });
+        let joins = (0..nodes.len()).filter(|n| nodes[*n].topic_kind() == unobserved);
+        let joined = BTreeSet::from_iter(joins.flat_map(|n| reachable_from(nodes, n)));
         for part in self.subtopologies().iter().filter(|_| self.event_time().is_exact()) {
             for n in part.nodes.iter().filter(|n| nodes[**n].is_sink()) {
                 let topic = match nodes[*n].sink_topic() {
@@ -32,6 +44,8 @@ impl Topology {
                 };
                 let (plan, flow) = (plans.entry(topic).or_default(), &self.inner.analysis.time.flows[*n]);
                 plan.subtopologies.insert(part.id);
+                plan.is_cached |= cached.contains(n);
+                plan.skips_joined_rows |= joined.contains(n);
                 if !is_injected("OutputHoldIgnored") {
                     plan.hold_ms = plan.hold_ms.max(flow.lag_ms.saturating_add(flow.backdated_ms));
                 }
@@ -43,5 +57,13 @@ impl Topology {
             plan.hold_ms = plan.hold_ms.max(dynamic.hold_ms);
         }
         plans
+    }
+
+    /// Returns whether results depend on more than the last record of each key in a source topic.
+    pub fn needs_every_update(&self, topic: &Arc<str>) -> bool {
+        let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
+        let next = |n| [children(nodes, n), dependents(nodes, n)].concat();
+        let reached = with_reachable(topic_readers(nodes, &topic).collect(), next);
+        reached.iter().any(|n| nodes[*n].operator.updates != Updates::Last)
     }
 }

@@ -74,7 +74,8 @@ pub(crate) struct HorizonTracker {
     connectors: Arc<Connectors>,
     stop: Arc<StopFlags>,
     sorted: DelayedTopics,
-    unordered: DelayedTopics,
+    /// Each topic without a lane has a time of its own.
+    unordered: Vec<(Arc<str>, DelayedTopics)>,
     upstream: Vec<Upstream>,
     /// When to look for the progress topic. A topology without lanes needs no horizon until a reader has created that.
     dormant_until: Option<Duration>,
@@ -142,6 +143,7 @@ impl HorizonTracker {
         }
         let unordered = topics.iter().filter(|(_, topic)| plan.lane_of(topic).is_none());
         let delay = b.topology.event_time().producer_delay();
+        let delayed = |topic: &TopicRef| DelayedTopics::new([(topic.name().to_string(), delay)].into_iter());
         Ok(Some(Self {
             topology: b.topology.clone(),
             application_id: b.config.application_id.clone(),
@@ -154,7 +156,7 @@ impl HorizonTracker {
                     .iter()
                     .map(|(topic, bound)| (topic.to_string(), *bound)),
             ),
-            unordered: DelayedTopics::new(unordered.map(|(_, topic)| (topic.name().to_string(), delay))),
+            unordered: Vec::from_iter(unordered.map(|(_, topic)| (topic.name().clone(), delayed(topic)))),
             upstream: Upstream::all(b, client_id, &waker)?,
             dormant_until: is_dormant.then_some(Duration::ZERO),
             by_topic: BTreeMap::new(),
@@ -472,8 +474,10 @@ impl HorizonTracker {
         };
         let mut times = self.sorted.advance(self.time, elapsed_delay, now.elapsed);
         let idle_ms = self.idle_target(self.topology.event_time().producer_delay(), now);
-        let unordered_ms = idle_ms.unwrap_or(-1).max(self.shared.unordered_ms());
-        times.extend((self.unordered).advance(unordered_ms.max(self.max_seen_ms), Duration::ZERO, now.elapsed));
+        for (topic, delayed) in &mut self.unordered {
+            let own_ms = idle_ms.max(self.shared.unordered_ms(topic)).unwrap_or(-1);
+            times.extend(delayed.advance(own_ms.max(self.max_seen_ms), Duration::ZERO, now.elapsed));
+        }
         for (topic, time) in self.upstream.iter().flat_map(Upstream::times) {
             let ended_ms = if self.stop.is_finishing() { self.time } else { -1 };
             times.insert(topic.clone(), time.max(ended_ms));

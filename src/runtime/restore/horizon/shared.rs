@@ -58,7 +58,9 @@ impl Horizons {
     /// Returns the time up to which a task has done all its work.
     pub(in crate::runtime) fn completed_ms(&self, task: &mut Task, shared: &SharedHorizon, now: Now) -> Option<i64> {
         let completion = task.completion(&self.by_topic, &self.unordered_check, now)?;
-        shared.observe_unordered_time(completion.unordered_ms);
+        if let Some(input) = task.partitions().next().filter(|_| completion.unordered_ms >= 0) {
+            shared.observe_unordered_time(&input.topic, completion.unordered_ms);
+        }
         if completion.needs_lookup {
             shared.request_lookup(false);
         }
@@ -91,8 +93,8 @@ pub(crate) struct SharedHorizon {
     /// Whether the tracker runs.
     is_active: AtomicBool,
     max_seen_ms: AtomicI64,
-    /// The highest time of the tasks without ordering. It has no part in the clock.
-    unordered_ms: AtomicI64,
+    /// The highest time of each topic that is read without ordering. It has no part in the clock.
+    unordered_ms: Mutex<BTreeMap<Arc<str>, i64>>,
     /// Whether a time that is ahead of the wall clock is kept in `future_times` until it is due.
     defers_future_times: AtomicBool,
     future_times: Mutex<BTreeSet<i64>>,
@@ -113,7 +115,7 @@ impl SharedHorizon {
         Self {
             is_active: AtomicBool::new(false),
             max_seen_ms: AtomicI64::new(-1),
-            unordered_ms: AtomicI64::new(-1),
+            unordered_ms: Mutex::default(),
             defers_future_times: AtomicBool::new(true),
             future_times: Mutex::default(),
             current: Mutex::default(),
@@ -173,12 +175,15 @@ impl SharedHorizon {
         BTreeMap::from_iter(self.threads().values().flat_map(|thread| &thread.completed).copied())
     }
 
-    pub(super) fn observe_unordered_time(&self, time: i64) {
-        self.unordered_ms.fetch_max(time, SeqCst);
+    pub(super) fn observe_unordered_time(&self, topic: &Arc<str>, time: i64) {
+        let mut times = self.unordered_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = times.entry(topic.clone()).or_insert(time);
+        *known = time.max(*known);
     }
 
-    pub(super) fn unordered_ms(&self) -> i64 {
-        self.unordered_ms.load(SeqCst)
+    pub(super) fn unordered_ms(&self, topic: &str) -> Option<i64> {
+        let times = self.unordered_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        times.get(topic).copied()
     }
 
     /// Has the promises of a thread's tasks reported. Call it after their commit.

@@ -37,6 +37,11 @@ impl InputOrder {
         }
     }
 
+    /// Returns whether the source has `Consumed::written_by`.
+    pub(in crate::task::input) fn follows_writer(&self) -> bool {
+        matches!(self, Self::Source(source) if source.follows_writer)
+    }
+
     pub(super) fn idle_time(&mut self) -> i64 {
         match self {
             Self::Unordered => -1,
@@ -116,6 +121,7 @@ impl Input {
             // Aborted records would move the position beyond the one from which the next version continues.
             InputOrder::Source(source) if source.is_sealed() => false,
             InputOrder::Source(source) if source.scan != Scan::Off => true,
+            InputOrder::Source(source) if source.awaits_writer(limit) && !self.follows_journal() => false,
             _ => self.buffered() < limit,
         }
     }

@@ -17,6 +17,10 @@ impl Default for Milestone {
 }
 
 impl Milestone {
+    pub(super) fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
     pub(super) fn forget_pending(&mut self) {
         self.pending = None;
     }

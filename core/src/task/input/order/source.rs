@@ -194,6 +194,12 @@ impl Source {
         self.complete.reached = self.complete.reached.min(limit);
     }
 
+    /// Returns whether `limit` records wait for a report of their application, and reading more would release none.
+    pub(super) fn awaits_writer(&self, limit: usize) -> bool {
+        let is_full = |sorter: &Sorter| sorter.held() >= limit as u64 && sorter.restored_position().is_none();
+        self.follows_writer && !self.complete.is_pending() && self.sorter.as_deref().is_some_and(is_full)
+    }
+
     /// Returns the lowest time that the partition itself allows for the stamp of a record that has not been read.
     pub(super) fn watermark(&self) -> i64 {
         self.sorter.as_ref().map_or(self.time, |sorter| sorter.watermark())

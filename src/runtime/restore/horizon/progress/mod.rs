@@ -78,7 +78,7 @@ impl ProgressExchange {
             shared: shared.clone(),
             cluster_id: None,
             keys: BTreeMap::new(),
-            outputs: Outputs::new(&b.topology),
+            outputs: Outputs::new(b),
             channel: None,
             open_at: Duration::ZERO,
             outage: None,
@@ -133,9 +133,13 @@ impl ProgressExchange {
         for mut report in channel.receive(now.elapsed)? {
             report.topics.retain(|key, _| self.keys.values().any(|own| own == key));
             if report.topics.is_empty() {
-                (report.seen_ms, report.unordered_ms) = (-1, -1);
+                report.seen_ms = -1;
             }
-            self.shared.observe_unordered_time(report.unordered_ms);
+            for (name, key) in &self.keys {
+                if let Some(time) = report.topics.get(key).and_then(|topic| topic.seen_ms) {
+                    self.shared.observe_unordered_time(name, time);
+                }
+            }
             self.shared.observe_time(report.seen_ms, now.wall_ms);
             self.has_unchecked_reports = true;
             if self.peers.add(report, now.elapsed) {
@@ -160,7 +164,7 @@ impl ProgressExchange {
         }
         let report = self.describe(layout);
         let is_known = |sent: &Report| sent.topics == report.topics && sent.outputs == report.outputs;
-        if !(self.sent.as_ref().is_some_and(is_known) && self.peers.know_times_of(&report))
+        if !(self.sent.as_ref().is_some_and(is_known) && self.peers.know_time(report.seen_ms))
             || now >= sent_at + HEARTBEAT_INTERVAL
         {
             channel.send(self.sent.insert(report).clone(), now)?;
@@ -172,12 +176,12 @@ impl ProgressExchange {
         let describe = |(name, input): (&Arc<str>, &Input)| {
             let position = (input.lane.filter(|_| input.writers.is_some())).map(|lane| self.shared.position_of(lane));
             let reads = input.own.iter().map(|own| own.partition);
-            let report = TopicReport::new(reads, position.unwrap_or_default(), &self.shared.promises_for(name));
+            let mut report = TopicReport::new(reads, position.unwrap_or_default(), &self.shared.promises_for(name));
+            report.seen_ms = self.shared.unordered_ms(name);
             Some((*self.keys.get(name)?, report))
         };
         Report {
             seen_ms: self.shared.max_seen_ms(),
-            unordered_ms: self.shared.unordered_ms(),
             topics: layout.iter().filter_map(describe).collect(),
             outputs: self.outputs.describe(layout, &self.shared.completed()),
             ..Report::EMPTY

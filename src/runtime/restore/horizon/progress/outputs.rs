@@ -8,20 +8,23 @@ use super::{
 };
 use crate::{
     cluster::{Admin, TaskId},
-    dsl::{engine::Topology, topology::OutputPlan},
+    dsl::topology::OutputPlan,
+    runtime::shared::blueprint::Blueprint,
 };
 
 pub(super) struct Outputs {
     plans: BTreeMap<Option<Arc<str>>, OutputPlan>,
+    has_cache: bool,
     /// The key of each plan in a report. Empty until all are known.
     keys: Vec<u64>,
     look_up_at: Duration,
 }
 
 impl Outputs {
-    pub(super) fn new(topology: &Topology) -> Self {
+    pub(super) fn new(b: &Blueprint) -> Self {
         Self {
-            plans: topology.output_plans(),
+            plans: b.topology.output_plans(),
+            has_cache: b.config.record_cache_limit() > 0,
             keys: Vec::new(),
             look_up_at: Duration::ZERO,
         }
@@ -55,7 +58,8 @@ impl Outputs {
                 let own = tasks.map(|partition| completed.get(&TaskId::new(*subtopology, partition)));
                 times.extend(own.map(|time| time.map(|time| time.saturating_sub(plan.hold_ms).max(-1))));
             }
-            Some((*key, OutputReport::new(&times)?))
+            let skips_updates = plan.skips_joined_rows || (plan.is_cached && self.has_cache);
+            Some((*key, OutputReport::new(&times, skips_updates)?))
         };
         self.keys.iter().zip(self.plans.values()).filter_map(describe).collect()
     }

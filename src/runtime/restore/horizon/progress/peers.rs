@@ -42,10 +42,8 @@ impl Peers {
         self.reports.retain(|(_, at)| now.saturating_sub(*at) < EXPIRY);
     }
 
-    /// Returns whether some report has times that are as high as those of `own`.
-    pub(super) fn know_times_of(&self, own: &Report) -> bool {
-        let any = |is_known: &dyn Fn(&Report) -> bool| self.reports.iter().any(|(report, _)| is_known(report));
-        any(&|report| report.seen_ms >= own.seen_ms) && any(&|report| report.unordered_ms >= own.unordered_ms)
+    pub(super) fn know_time(&self, seen_ms: i64) -> bool {
+        self.reports.iter().any(|(report, _)| report.seen_ms >= seen_ms)
     }
 
     /// Returns the position of each partition's reader, if it reports. A dead owner's report is older than its successor's.

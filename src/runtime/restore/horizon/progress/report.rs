@@ -22,8 +22,6 @@ pub(super) struct Report {
     pub(super) sender: u64,
     /// The highest event time that the instance knows of.
     pub(super) seen_ms: i64,
-    /// The same for the tasks without ordering.
-    pub(super) unordered_ms: i64,
     /// The input topics and the output topics, by their [`keys`].
     pub(super) topics: BTreeMap<u64, TopicReport>,
     pub(super) outputs: BTreeMap<u64, OutputReport>,
@@ -33,7 +31,6 @@ impl Report {
     pub(super) const EMPTY: Self = Self {
         sender: 0,
         seen_ms: -1,
-        unordered_ms: -1,
         topics: BTreeMap::new(),
         outputs: BTreeMap::new(),
     };
@@ -63,16 +60,20 @@ pub(super) struct OutputReport {
     own: Vec<Run>,
     /// The instance's own tasks have committed all results up to this timestamp.
     pub(super) time_ms: i64,
+    /// Whether the topic gets only some updates of a table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) skips_updates: bool,
 }
 
 impl OutputReport {
     /// `times` has an entry for each task, which is `None` if another instance runs it. Returns `None` if all are.
-    pub(super) fn new(times: &[Option<i64>]) -> Option<Self> {
+    pub(super) fn new(times: &[Option<i64>], skips_updates: bool) -> Option<Self> {
         let own = (0..=u16::MAX).zip(times).filter_map(|(n, time)| time.map(|_| (n, ())));
         Some(Self {
             tasks: times.len().try_into().ok()?,
             time_ms: *times.iter().flatten().min()?,
             own: runs(own).into_iter().map(|(run, ())| run).collect(),
+            skips_updates,
         })
     }
 
@@ -90,6 +91,9 @@ pub(super) struct TopicReport {
     position: StampParts,
     /// The committed promises of its writers: the tasks, the writer number, the stamp and the idle time.
     promises: Vec<(Run, (u16, StampParts, i64))>,
+    /// For a topic that is read without ordering, its highest event time. That has no part in the clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) seen_ms: Option<i64>,
 }
 
 impl TopicReport {
@@ -100,6 +104,7 @@ impl TopicReport {
             reads: reads.into_iter().map(|(run, ())| run).collect(),
             position: position.to_parts(),
             promises: runs((promises.iter()).map(|p| (p.writer.1, (p.writer.0, p.stamp.to_parts(), p.idle_ms)))),
+            seen_ms: None,
         }
     }
 
@@ -152,12 +157,11 @@ mod tests {
         let report = Report {
             sender: 8,
             seen_ms: 9,
-            unordered_ms: -1,
             topics: [(3, topic)].into(),
-            outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)]).unwrap())].into(),
+            outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)], false).unwrap())].into(),
         };
         let text = concat!(
-            r#"{"sender":8,"seen_ms":9,"unordered_ms":-1,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,
+            r#"{"sender":8,"seen_ms":9,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,
             r#""promises":[[[0,1],[0,[5,1],-1]],[[2,2],[0,[6,1],-1]],[[3,3],[1,[6,1],-1]]]}},"#,
             r#""outputs":{"4":{"tasks":3,"own":[[1,2]],"time_ms":6}}}"#
         );

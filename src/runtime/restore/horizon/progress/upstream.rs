@@ -25,6 +25,8 @@ use crate::{
 /// How many earlier reports are read. They tell how far an application was that is idle or has stopped.
 const EARLIER_REPORTS: i64 = 1_000;
 const BACKOFF: Duration = Duration::from_secs(1);
+const SKIPS_UPDATES: &str = "it writes only some updates of a table to the topic, and operators here depend on all of them; in \
+    that application, put filter(|_, _| true) between to_stream() and to(), and reset it if the earlier updates are needed too";
 
 /// The part of a record of the versions topic that says which version of a service is live.
 #[derive(Deserialize)]
@@ -38,9 +40,13 @@ struct Roles {
 #[derive(Default)]
 struct Output {
     key: u64,
+    needs_every_update: bool,
+    partitions: Option<i32>,
     /// The last time of each task that writes it.
     tasks: Vec<Option<i64>>,
     /// The highest time that all tasks have reached.
+    reported_ms: Option<i64>,
+    /// The same, once it is known that the topic had no further partition then.
     time_ms: Option<i64>,
 }
 
@@ -52,7 +58,7 @@ impl Output {
         for task in report.own() {
             self.tasks[usize::from(task)] = Some(report.time_ms);
         }
-        self.time_ms = self.time_ms.max(self.tasks.iter().copied().min().flatten());
+        self.reported_ms = self.reported_ms.max(self.tasks.iter().copied().min().flatten());
     }
 }
 
@@ -67,6 +73,8 @@ pub(in crate::runtime::restore::horizon) struct Upstream {
     roles_reader: Option<Reader>,
     reports: Option<Reader>,
     look_up_at: Duration,
+    /// After a topic has grown, its time waits until all instances must have noticed the new partitions.
+    held_until: Duration,
     /// When a report last arrived or the reader was opened, and when a report last had all outputs.
     received_at: Duration,
     served_at: Option<Duration>,
@@ -89,7 +97,11 @@ impl Upstream {
                     Error::new(ErrorKind::Configuration, message).advised("use repartition() instead of the topic")
                 );
             }
-            (outputs.entry(application).or_default()).insert(topic.to_string(), Output::default());
+            let output = Output {
+                needs_every_update: b.topology.needs_every_update(topic),
+                ..Output::default()
+            };
+            (outputs.entry(application).or_default()).insert(topic.to_string(), output);
         }
         let follow = |(application, outputs): (&Arc<str>, _)| Self {
             b: b.clone(),
@@ -105,6 +117,7 @@ impl Upstream {
             roles_reader: None,
             reports: None,
             look_up_at: Duration::ZERO,
+            held_until: Duration::ZERO,
             received_at: Duration::ZERO,
             served_at: None,
             cause: String::new(),
@@ -145,10 +158,15 @@ impl Upstream {
             reports.unwrap_or_default(),
             report::dynamic_key(self.cluster_id.as_deref()),
         );
+        let mut lacks_updates = false;
         for report in &reports {
             for output in self.outputs.values_mut() {
-                if let Some(known) = report.outputs.get(&output.key).or(report.outputs.get(&dynamic)) {
-                    output.add(known);
+                match report.outputs.get(&output.key).or(report.outputs.get(&dynamic)) {
+                    Some(known) if known.skips_updates && output.needs_every_update => {
+                        (output.tasks, lacks_updates) = (Vec::new(), true);
+                    }
+                    Some(known) => output.add(known),
+                    None => {}
                 }
             }
         }
@@ -160,10 +178,27 @@ impl Upstream {
                 .all(|output| output.tasks.iter().min() > Some(&None))
             {
                 true => self.served_at = Some(now),
+                false if lacks_updates => SKIPS_UPDATES.clone_into(&mut self.cause),
                 false => self.cause = "it does not write the topics, or some of its tasks are not running".to_owned(),
             }
         }
+        let is_new = |output: &Output| output.reported_ms > output.time_ms;
+        if now >= self.held_until && self.outputs.values().any(is_new) && !self.has_grown(admin, now)? {
+            (self.outputs.values_mut()).for_each(|output| output.time_ms = output.reported_ms);
+        }
         Ok(())
+    }
+
+    /// The reported times also cover the records in new partitions, which no task here awaits yet.
+    fn has_grown(&mut self, admin: &mut dyn Admin, now: Duration) -> Result<bool> {
+        let names = Vec::from_iter(self.outputs.keys().cloned());
+        for (name, count) in admin.partition_counts(&names, REQUEST_TIMEOUT)? {
+            let known = (self.outputs.get_mut(&name)).and_then(|output| output.partitions.replace(count));
+            if known.is_some_and(|known| known != count) {
+                self.held_until = now + 2 * REFRESH_INTERVAL;
+            }
+        }
+        Ok(now < self.held_until)
     }
 
     fn follow_roles(&mut self, now: Duration) -> Result<()> {
@@ -191,8 +226,12 @@ impl Upstream {
         let names = Vec::from_iter(self.outputs.keys().cloned());
         for (output, key) in (self.outputs.values_mut()).zip(report::keys(admin, &mut self.cluster_id, &names)?) {
             if output.key != key {
-                (output.key, output.tasks, output.time_ms, self.reports) = (key, Vec::new(), None, None);
+                (output.key, output.tasks, self.reports) = (key, Vec::new(), None);
+                (output.reported_ms, output.time_ms) = (None, None);
             }
+        }
+        if self.outputs.values().any(|output| output.partitions.is_none()) {
+            self.has_grown(admin, now)?;
         }
         let (client, live) = ((&*self.client_id, &self.waker), &self.roles.live);
         let (versions, progress) = (versions_topic(&self.roles.name), manifest::progress_topic(live));
