@@ -1,6 +1,9 @@
 //! A restart on topics that have lost records: whole local state continues, and an incomplete restore is refused.
 
-use millstream::cluster::{Isolation, TopicPartition};
+use millstream::{
+    cluster::{Isolation, TopicPartition},
+    replay::MemoryInput,
+};
 
 use super::{
     wrong_settings::{SUMS, TOTALS, hourly_sums},
