@@ -243,3 +243,44 @@ async fn records_stay_in_the_topic_while_their_application_reports_nothing() {
         .sum();
     assert!((1_000..10_000).contains(&held), "{held} records are held");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_updates_are_known_beyond_a_copy_and_finish_does_not_release_them() {
+    let chain = Chain::new();
+    chain.cluster.create_topics(&["latest"], 4).unwrap();
+    let [first, second] = [(); 2].map(|()| StreamsBuilder::exact());
+    let payments = first.stream::<String, i64>("payments").group_by_key();
+    payments.reduce(|_, n| *n).to_stream().to("latest");
+    let latest = second.stream(Consumed::<String, i64>::from("latest").written_by("first"));
+    latest.to("scores");
+    chain.pay(0..10);
+    let _first = running_app(chain.app("first"), &chain.cluster, first.build().unwrap()).await;
+    let _second = running_app(chain.app("scorer"), &chain.cluster, second.build().unwrap()).await;
+    let reader = chain.start_reader("scorer").await;
+    until("the copy is complete", || chain.read("scores").len() == 10).await;
+    until_waiting_for(&reader, "scorer").await;
+    assert!(reader.finish(seconds(3)).await.is_err());
+    assert_eq!(chain.read("ranks"), [0; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_that_a_shorter_grace_period_releases_are_not_late() {
+    let chain = Chain::new();
+    let start_scorer = async |grace| {
+        let builder = StreamsBuilder::exact();
+        let payments = builder.stream::<String, i64>("payments").group_by_key();
+        let windows = payments.windowed_by(TimeWindows::of(millis(1)).grace(grace));
+        let last = windows.emit(EmitStrategy::OnWindowClose).reduce(|_, n| *n).to_stream();
+        last.select_key(|window, _| window.key.clone()).to("scores");
+        caught_up_app(chain.app("scorer"), &chain.cluster, builder.build().unwrap()).await
+    };
+    chain.pay(0..3_000);
+    let (reader, scorer) = (chain.start_reader("scorer").await, start_scorer(seconds(2)).await);
+    until("the first ranks", || chain.read("ranks").len() > 900).await;
+    close(scorer).await;
+    let _scorer = start_scorer(seconds(0)).await;
+    until("the held results", || chain.read("scores").len() > 2_900).await;
+    chain.pay(1_000_000..1_000_001);
+    chain.assert_sorted(3_000).await;
+    assert_eq!(reader.metrics().records_out_of_order, 0);
+}

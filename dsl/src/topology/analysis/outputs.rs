@@ -24,6 +24,8 @@ pub struct OutputPlan {
     /// Whether it gets only some updates of a table: because of a record cache, or of a foreign-key join.
     pub is_cached: bool,
     pub skips_joined_rows: bool,
+    /// The topics with `written_by` from which it derives.
+    pub followed: BTreeSet<Arc<str>>,
 }
 
 #[doc(hidden)]
@@ -46,6 +48,8 @@ impl Topology {
                 plan.subtopologies.insert(part.id);
                 plan.is_cached |= cached.contains(n);
                 plan.skips_joined_rows |= joined.contains(n);
+                let followed = self.order_plan().written_by.keys();
+                (plan.followed).extend(followed.filter(|topic| self.reached_by(topic).contains(n)).cloned());
                 if !is_injected("OutputHoldIgnored") {
                     plan.hold_ms = plan.hold_ms.max(flow.lag_ms.saturating_add(flow.backdated_ms));
                 }
@@ -61,9 +65,13 @@ impl Topology {
 
     /// Returns whether results depend on more than the last record of each key in a source topic.
     pub fn needs_every_update(&self, topic: &Arc<str>) -> bool {
+        let needs = |n: &usize| self.inner.nodes[*n].operator.updates != Updates::Last;
+        self.reached_by(topic).iter().any(needs)
+    }
+
+    fn reached_by(&self, topic: &Arc<str>) -> BTreeSet<usize> {
         let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
         let next = |n| [children(nodes, n), dependents(nodes, n)].concat();
-        let reached = with_reachable(topic_readers(nodes, &topic).collect(), next);
-        reached.iter().any(|n| nodes[*n].operator.updates != Updates::Last)
+        with_reachable(topic_readers(nodes, &topic).collect(), next)
     }
 }

@@ -192,7 +192,7 @@ impl HorizonTracker {
         let (is_regular, known_ms) = (now.elapsed >= self.step_at, self.max_seen_ms);
         for upstream in &mut self.upstream {
             upstream.step(admin, now.elapsed);
-            (upstream.times()).for_each(|(_, time)| self.shared.observe_time(time, now.wall_ms));
+            (upstream.times(-1)).for_each(|(_, time)| self.shared.observe_time(time, now.wall_ms));
         }
         let next = self.step_horizon(admin, now);
         let Some(progress) = self.progress.as_mut().filter(|_| !self.layout.is_empty()) else {
@@ -200,6 +200,7 @@ impl HorizonTracker {
         };
         // Markers announce a new time sooner than a report.
         let announces = self.max_seen_ms > known_ms && progress.replaces_markers();
+        progress.follow_upstream(&self.upstream);
         progress.exchange(admin, &self.layout, is_regular || announces, now);
         if is_regular {
             progress.follow_readers(&self.layout, now.elapsed);
@@ -478,9 +479,9 @@ impl HorizonTracker {
             let own_ms = idle_ms.max(self.shared.unordered_ms(topic)).unwrap_or(-1);
             times.extend(delayed.advance(own_ms.max(self.max_seen_ms), Duration::ZERO, now.elapsed));
         }
-        for (topic, time) in self.upstream.iter().flat_map(Upstream::times) {
-            let ended_ms = if self.stop.is_finishing() { self.time } else { -1 };
-            times.insert(topic.clone(), time.max(ended_ms));
+        let ended_ms = if self.stop.is_finishing() { self.time } else { -1 };
+        for (topic, time) in self.upstream.iter().flat_map(|upstream| upstream.times(ended_ms)) {
+            times.insert(topic.clone(), time);
         }
         for topic in self.connectors.sources.iter().map(|source| &source.endpoint.topic) {
             if let Some(watermark) = self.connectors.watermark_ms(topic) {

@@ -96,6 +96,12 @@ impl ProgressExchange {
         self.unreported_since.is_some()
     }
 
+    /// Passes on to the readers of the outputs that the inputs have skipped updates.
+    pub(super) fn follow_upstream(&mut self, upstream: &[Upstream]) {
+        let skipping = upstream.iter().flat_map(Upstream::skipping_topics);
+        self.outputs.skipping_inputs = skipping.cloned().collect();
+    }
+
     pub(super) fn replaces_markers(&self) -> bool {
         !self.progress.markers.is_empty()
     }

@@ -1,6 +1,10 @@
 //! Describes how far the output topics are complete, for the applications that read them with `Consumed::written_by`.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     super::{REFRESH_INTERVAL, layout::Layout},
@@ -15,6 +19,8 @@ use crate::{
 pub(super) struct Outputs {
     plans: BTreeMap<Option<Arc<str>>, OutputPlan>,
     has_cache: bool,
+    /// The topics with `written_by` that have skipped updates.
+    pub(super) skipping_inputs: BTreeSet<String>,
     /// The key of each plan in a report. Empty until all are known.
     keys: Vec<u64>,
     look_up_at: Duration,
@@ -25,6 +31,7 @@ impl Outputs {
         Self {
             plans: b.topology.output_plans(),
             has_cache: b.config.record_cache_limit() > 0,
+            skipping_inputs: BTreeSet::new(),
             keys: Vec::new(),
             look_up_at: Duration::ZERO,
         }
@@ -56,10 +63,15 @@ impl Outputs {
                 let inputs = layout.values().filter(|input| input.subtopology == *subtopology);
                 let tasks = 0..inputs.map(|input| input.partitions).max()?;
                 let own = tasks.map(|partition| completed.get(&TaskId::new(*subtopology, partition)));
-                times.extend(own.map(|time| time.map(|time| time.saturating_sub(plan.hold_ms).max(-1))));
+                times.extend(own.map(Option::<&i64>::copied));
             }
-            let skips_updates = plan.skips_joined_rows || (plan.is_cached && self.has_cache);
-            Some((*key, OutputReport::new(&times, skips_updates)?))
+            let skips_updates = plan.skips_joined_rows
+                || (plan.is_cached && self.has_cache)
+                || plan
+                    .followed
+                    .iter()
+                    .any(|topic| self.skipping_inputs.contains(&**topic));
+            Some((*key, OutputReport::new(&times, plan.hold_ms, skips_updates)?))
         };
         self.keys.iter().zip(self.plans.values()).filter_map(describe).collect()
     }

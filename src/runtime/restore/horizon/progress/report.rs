@@ -58,8 +58,11 @@ pub(super) struct OutputReport {
     /// How many tasks write the topic. They are numbered by sub-topology and partition.
     pub(super) tasks: u16,
     own: Vec<Run>,
-    /// The instance's own tasks have committed all results up to this timestamp.
+    /// The instance's own tasks have committed all work up to this time.
     pub(super) time_ms: i64,
+    /// How much older than that a later result can be.
+    #[serde(default)]
+    pub(super) hold_ms: i64,
     /// Whether the topic gets only some updates of a table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skips_updates: bool,
@@ -67,12 +70,13 @@ pub(super) struct OutputReport {
 
 impl OutputReport {
     /// `times` has an entry for each task, which is `None` if another instance runs it. Returns `None` if all are.
-    pub(super) fn new(times: &[Option<i64>], skips_updates: bool) -> Option<Self> {
+    pub(super) fn new(times: &[Option<i64>], hold_ms: i64, skips_updates: bool) -> Option<Self> {
         let own = (0..=u16::MAX).zip(times).filter_map(|(n, time)| time.map(|_| (n, ())));
         Some(Self {
             tasks: times.len().try_into().ok()?,
             time_ms: *times.iter().flatten().min()?,
             own: runs(own).into_iter().map(|(run, ())| run).collect(),
+            hold_ms,
             skips_updates,
         })
     }
@@ -158,12 +162,12 @@ mod tests {
             sender: 8,
             seen_ms: 9,
             topics: [(3, topic)].into(),
-            outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)], false).unwrap())].into(),
+            outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)], 2, false).unwrap())].into(),
         };
         let text = concat!(
             r#"{"sender":8,"seen_ms":9,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,
             r#""promises":[[[0,1],[0,[5,1],-1]],[[2,2],[0,[6,1],-1]],[[3,3],[1,[6,1],-1]]]}},"#,
-            r#""outputs":{"4":{"tasks":3,"own":[[1,2]],"time_ms":6}}}"#
+            r#""outputs":{"4":{"tasks":3,"own":[[1,2]],"time_ms":6,"hold_ms":2}}}"#
         );
         assert_eq!(serde_json::to_string(&report).unwrap(), text);
         assert_eq!(serde_json::from_str::<Report>(text).unwrap(), report);

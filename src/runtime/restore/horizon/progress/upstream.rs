@@ -1,6 +1,6 @@
 //! Follows the reports of an application that `Consumed::written_by` names, to learn up to which time its output is complete.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 
 use serde::Deserialize;
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     cluster::{Admin, Isolation, Result, StartOffset, TopicPartition, Waker},
-    dsl::topology::manifest,
+    dsl::{engine::repeats, topology::manifest},
     error::{self, Error, ErrorKind},
     log_throttle,
     runtime::{
@@ -26,7 +26,7 @@ use crate::{
 const EARLIER_REPORTS: i64 = 1_000;
 const BACKOFF: Duration = Duration::from_secs(1);
 const SKIPS_UPDATES: &str = "it writes only some updates of a table to the topic, and operators here depend on all of them; in \
-    that application, put filter(|_, _| true) between to_stream() and to(), and reset it if the earlier updates are needed too";
+    the application that computes the table, put filter(|_, _| true) between to_stream() and to(), and reset it if the earlier updates are needed too";
 
 /// The part of a record of the versions topic that says which version of a service is live.
 #[derive(Deserialize)]
@@ -41,6 +41,9 @@ struct Roles {
 struct Output {
     key: u64,
     needs_every_update: bool,
+    skips_updates: bool,
+    /// The longest recent hold, and the last time that was reported with it.
+    hold: (i64, i64),
     partitions: Option<i32>,
     /// The last time of each task that writes it.
     tasks: Vec<Option<i64>>,
@@ -51,12 +54,25 @@ struct Output {
 }
 
 impl Output {
+    fn lacks_updates(&self) -> bool {
+        self.skips_updates && self.needs_every_update
+    }
+
     fn add(&mut self, report: &OutputReport) {
+        self.skips_updates = report.skips_updates;
+        if self.lacks_updates() {
+            return self.tasks.clear();
+        }
+        // After a deployment with a shorter hold, the results that the old one has held are still to be written.
+        let (hold_ms, last_ms) = self.hold;
+        if report.hold_ms >= hold_ms || report.time_ms > last_ms.saturating_add(hold_ms) {
+            self.hold = (report.hold_ms, report.time_ms.max(last_ms));
+        }
         if self.tasks.len() != usize::from(report.tasks) {
             self.tasks = vec![None; report.tasks.into()];
         }
         for task in report.own() {
-            self.tasks[usize::from(task)] = Some(report.time_ms);
+            self.tasks[usize::from(task)] = Some(report.time_ms.saturating_sub(self.hold.0).max(-1));
         }
         self.reported_ms = self.reported_ms.max(self.tasks.iter().copied().min().flatten());
     }
@@ -125,9 +141,17 @@ impl Upstream {
         Ok(outputs.into_iter().map(follow).collect())
     }
 
-    /// Returns each topic with the timestamp up to which all its records are committed.
-    pub(in crate::runtime::restore::horizon) fn times(&self) -> impl Iterator<Item = (&String, i64)> {
-        (self.outputs.iter()).map(|(topic, output)| (topic, output.time_ms.unwrap_or(-1)))
+    /// Returns each topic with the timestamp up to which all its records are committed. The user may know of a later one.
+    pub(in crate::runtime::restore::horizon) fn times(&self, ended_ms: i64) -> impl Iterator<Item = (&String, i64)> {
+        self.outputs.iter().map(move |(topic, output)| {
+            let ended_ms = if output.lacks_updates() { -1 } else { ended_ms };
+            (topic, output.time_ms.unwrap_or(-1).max(ended_ms))
+        })
+    }
+
+    pub(super) fn skipping_topics(&self) -> impl Iterator<Item = &String> {
+        let skipping = self.outputs.iter().filter(|(_, output)| output.skips_updates);
+        skipping.map(|(topic, _)| topic)
     }
 
     pub(in crate::runtime::restore::horizon) fn step(&mut self, admin: &mut dyn Admin, now: Duration) {
@@ -158,15 +182,10 @@ impl Upstream {
             reports.unwrap_or_default(),
             report::dynamic_key(self.cluster_id.as_deref()),
         );
-        let mut lacks_updates = false;
         for report in &reports {
             for output in self.outputs.values_mut() {
-                match report.outputs.get(&output.key).or(report.outputs.get(&dynamic)) {
-                    Some(known) if known.skips_updates && output.needs_every_update => {
-                        (output.tasks, lacks_updates) = (Vec::new(), true);
-                    }
-                    Some(known) => output.add(known),
-                    None => {}
+                if let Some(known) = report.outputs.get(&output.key).or(report.outputs.get(&dynamic)) {
+                    output.add(known);
                 }
             }
         }
@@ -178,7 +197,7 @@ impl Upstream {
                 .all(|output| output.tasks.iter().min() > Some(&None))
             {
                 true => self.served_at = Some(now),
-                false if lacks_updates => SKIPS_UPDATES.clone_into(&mut self.cause),
+                false if self.outputs.values().any(Output::lacks_updates) => SKIPS_UPDATES.clone_into(&mut self.cause),
                 false => self.cause = "it does not write the topics, or some of its tasks are not running".to_owned(),
             }
         }
@@ -199,6 +218,22 @@ impl Upstream {
             }
         }
         Ok(now < self.held_until)
+    }
+
+    fn warn_of_compaction(&self, admin: &mut dyn Admin) {
+        for (topic, _) in self.outputs.iter().filter(|(_, output)| output.needs_every_update) {
+            let policy = admin.topic_setting(from_ref(topic), "cleanup.policy", REQUEST_TIMEOUT);
+            if policy
+                .iter()
+                .flatten()
+                .flatten()
+                .any(|policy| policy.contains("compact"))
+            {
+                let message = "a topic with written_by is compacted, but operators here depend on all its updates; results are \
+                    wrong if this application falls behind by more than the topic's min.compaction.lag.ms";
+                repeats::warn(message, topic.clone());
+            }
+        }
     }
 
     fn follow_roles(&mut self, now: Duration) -> Result<()> {
@@ -232,6 +267,7 @@ impl Upstream {
         }
         if self.outputs.values().any(|output| output.partitions.is_none()) {
             self.has_grown(admin, now)?;
+            self.warn_of_compaction(admin);
         }
         let (client, live) = ((&*self.client_id, &self.waker), &self.roles.live);
         let (versions, progress) = (versions_topic(&self.roles.name), manifest::progress_topic(live));
