@@ -321,6 +321,11 @@ fn ties_of_deduplicate_precede_those_of_a_foreign_key_join() {
 }
 
 #[test]
+fn tied_updates_of_a_foreign_table_arrive_in_the_order_of_their_partitions() {
+    run_with_operator(4_329_327_038_234, "foreign-key join");
+}
+
+#[test]
 fn exact_combinations_are_rejected_or_equal_the_model() {
     let first = Mode::Exact.first_seed();
     let tally = run_without_failure(first..first + 30);

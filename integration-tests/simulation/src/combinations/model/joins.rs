@@ -203,8 +203,8 @@ impl Model<'_> {
         }
         let cause = self.partition;
         for row in affected {
-            // The task of the primary row writes every result of that row.
-            self.partition = self.plan.internal_partition(row.key.id);
+            // Updates of the primary table keep their order. Those of the foreign table go by the partition of their task.
+            self.partition = self.plan.internal_partition(update.key.id);
             // The deletion of a row from an inner join is sent to its last foreign key.
             let foreign = target(&row).or(old_target.filter(|_| !left));
             let mut others = self.states[n].logs[1].iter();
