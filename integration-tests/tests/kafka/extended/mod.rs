@@ -13,6 +13,7 @@ mod large_state;
 mod more_partitions;
 mod ordered_topologies;
 mod page;
+mod progress;
 mod promotions;
 mod protocol_choice;
 mod providers;

@@ -7,8 +7,11 @@ use std::{
 
 use millstream_integration_tests::kafka::cache_dir;
 
-/// Returns the path of the program. `main` is its source file in `src/bin`.
+/// Returns the path of the program. `main` is its source file in `src/bin`. `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt one.
 pub(super) fn build(commit: &str, main: &str) -> PathBuf {
+    if let Some(prebuilt) = env::var_os("MILLSTREAM_TEST_RELEASED_APP") {
+        return prebuilt.into();
+    }
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let directory = cache_dir().unwrap().join(format!("release-{commit}"));
     let (library, app) = (directory.join("millstream"), directory.join("app"));

@@ -1,5 +1,5 @@
 //! Upgrades an application from the old release 3e764761 while it has unfinished work. The results must stay exact.
-use std::{collections::BTreeMap, env, path::PathBuf, sync::LazyLock};
+use std::{collections::BTreeMap, path::PathBuf, sync::LazyLock};
 
 use millstream_integration_tests::kafka::KafkaServer;
 
@@ -10,11 +10,7 @@ use super::{
 };
 use crate::{extended::release, support::until};
 
-/// The path of the old `payments-app`. Without Git history, set `MILLSTREAM_TEST_RELEASED_APP` to a prebuilt program.
-static RELEASED_APP: LazyLock<PathBuf> = LazyLock::new(|| {
-    env::var_os("MILLSTREAM_TEST_RELEASED_APP")
-        .map_or_else(|| release::build("3e764761", "payments-app/main.rs"), PathBuf::from)
-});
+static RELEASED_APP: LazyLock<PathBuf> = LazyLock::new(|| release::build("3e764761", "payments-app/main.rs"));
 
 /// Starts two instances of the old release. The input becomes skewed at minute `skewed_from`. Some timers, expiries
 /// and windows that the old release has stored then become due in partitions that receive no further record.
