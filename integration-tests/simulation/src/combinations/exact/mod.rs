@@ -89,7 +89,7 @@ pub(super) fn edit_until_accepted(plan: &mut Plan) -> Result<Results, String> {
         }
         match rejections::of_input(plan)? {
             Some(rejection) => edits::repartition_source(plan, &rejection)?,
-            None => return model::run(plan).ok_or_else(|| "the model has no results".to_owned()),
+            None => return model::run_whole(plan).ok_or_else(|| "the model has no results".to_owned()),
         }
     }
     Err(format!("the topology is still rejected after {MAX_REJECTIONS} edits"))

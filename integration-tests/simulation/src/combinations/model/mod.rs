@@ -124,6 +124,7 @@ struct Model<'a> {
     before_sinks: Vec<((usize, usize, i32), usize, Record)>,
     shared_topics: Vec<usize>,
     steps: usize,
+    max_steps: usize,
     results: Results,
 }
 
@@ -143,6 +144,16 @@ pub(super) fn stamped_input(plan: &Plan) -> Vec<(i64, i32, Input)> {
 
 /// Computes the expected results. Returns `None` if the documentation leaves them undefined, or after `MAX_STEPS`.
 pub(super) fn run(plan: &Plan) -> Option<Results> {
+    let is_edited = plan.exact.iter().any(|exact| !exact.edits.is_empty());
+    run_within(plan, if is_edited { usize::MAX } else { MAX_STEPS })
+}
+
+/// Like [`run`], for a plan that cannot be drawn again.
+pub(super) fn run_whole(plan: &Plan) -> Option<Results> {
+    run_within(plan, usize::MAX)
+}
+
+fn run_within(plan: &Plan, max_steps: usize) -> Option<Results> {
     let mut model = Model {
         plan,
         children: vec![Vec::new(); plan.nodes.len()],
@@ -155,6 +166,7 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
         before_sinks: Vec::new(),
         shared_topics: lanes::shared_topics(plan),
         steps: 0,
+        max_steps,
         results: Results::default(),
     };
     for (n, node) in plan.nodes.iter().enumerate() {
@@ -195,9 +207,8 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
 }
 
 impl Model<'_> {
-    /// An edited plan has no limit, because it cannot be drawn again.
     fn is_too_long(&self) -> bool {
-        self.steps > MAX_STEPS && self.plan.exact.iter().all(|exact| exact.edits.is_empty())
+        self.steps > self.max_steps
     }
 
     /// Runs all work that is due on the clock at or before `until`, in stamp order.

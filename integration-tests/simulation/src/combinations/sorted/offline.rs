@@ -50,7 +50,7 @@ pub(super) fn compare(plan: &Plan, results: &Results) -> Result<u64, String> {
 fn compare_driver(plan: &Plan) -> Result<u64, BoxError> {
     let (input, results) = (
         in_arrival_order(plan),
-        model::run(plan).ok_or("the model has no results")?,
+        model::run_whole(plan).ok_or("the model has no results")?,
     );
     let last = ORIGIN + plan.input.last().map_or(0, |record| record.time);
     let advanced = driver::run_until(plan, &input, ORIGIN, |driver| driver.advance_stream_time(last))?;
