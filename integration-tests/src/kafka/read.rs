@@ -176,12 +176,9 @@ impl Observer {
     /// Like [`Self::open_transactions`], but ignores transactions that began after `watermarks` were read.
     pub fn open_transactions_within(&self, topic: &str, watermarks: &[(i64, i64)]) -> Result<Vec<i32>> {
         let visible = self.visit(topic, View::Committed, |_| {})?;
-        let held = visible
-            .iter()
-            .zip(watermarks)
-            .zip(0..)
-            // Start from the log start offset at least, so that a partition with only deleted records is not reported.
-            .filter(|((seen, (first, end)), _)| *first.max(seen) < *end);
+        // A partition whose records have been purged meanwhile has none that is visible.
+        let reached = (visible.into_iter().zip(self.watermarks(topic)?)).map(|(seen, (first, _))| seen.max(first));
+        let held = (reached.zip(watermarks).zip(0..)).filter(|((reached, (_, end)), _)| reached < end);
         Ok(held.map(|(_, partition)| partition).collect())
     }
 
