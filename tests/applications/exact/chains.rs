@@ -236,6 +236,28 @@ async fn records_stay_in_the_topic_while_their_application_reports_nothing() {
     write_timed(&chain.cluster, "scores", (0..50_000).map(|n| ("card", n, 1_000 + n)));
     let reader = chain.start_reader("scorer").await;
     until_waiting_for(&reader, "scorer").await;
+    assert_holds_few(&reader);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_stay_in_the_topic_while_another_source_stalls() {
+    let (chain, builder) = (Chain::new(), StreamsBuilder::exact());
+    chain.cluster.create_topics(&["logs"], 4).unwrap();
+    let [scores, logs] = [("scores", "scorer"), ("logs", "absent")]
+        .map(|(topic, writer)| builder.stream(Consumed::<String, i64>::from(topic).written_by(writer)));
+    scores.merge(&logs).to("ranks");
+    let reader = running_app(chain.app("reader"), &chain.cluster, builder.build().unwrap()).await;
+    let scorer = chain.start_scorer(chain.app("scorer"), StreamsBuilder::exact()).await;
+    chain.pay(0..10);
+    until_waiting_for(&reader, "absent").await;
+    chain.pay(10..30_000);
+    scorer.until_caught_up(TIMEOUT).await.unwrap();
+    tokio::time::sleep(seconds(3)).await;
+    assert_holds_few(&reader);
+}
+
+#[track_caller]
+fn assert_holds_few(reader: &KafkaStreams) {
     let tasks = reader.metrics_handle().report().tasks;
     let held: u64 = tasks
         .iter()

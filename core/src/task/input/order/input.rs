@@ -121,7 +121,7 @@ impl Input {
             // Aborted records would move the position beyond the one from which the next version continues.
             InputOrder::Source(source) if source.is_sealed() => false,
             InputOrder::Source(source) if source.scan != Scan::Off => true,
-            InputOrder::Source(source) if source.awaits_writer(limit) && !self.follows_journal() => false,
+            InputOrder::Source(source) if source.holds_enough(limit) && !self.follows_journal() => false,
             _ => self.buffered() < limit,
         }
     }

@@ -194,10 +194,14 @@ impl Source {
         self.complete.reached = self.complete.reached.min(limit);
     }
 
-    /// Returns whether `limit` records wait for a report of their application, and reading more would release none.
-    pub(super) fn awaits_writer(&self, limit: usize) -> bool {
-        let is_full = |sorter: &Sorter| sorter.held() >= limit as u64 && sorter.restored_position().is_none();
-        self.follows_writer && !self.complete.is_pending() && self.sorter.as_deref().is_some_and(is_full)
+    /// Returns whether a source with `written_by` holds `limit` records, and need not read on to release the first.
+    pub(super) fn holds_enough(&self, limit: usize) -> bool {
+        let is_enough = |sorter: &Sorter| {
+            let is_reported = sorter.first_time() <= Some(self.complete.reached);
+            let is_full = sorter.held() >= limit as u64 && sorter.restored_position().is_none();
+            is_full && (is_reported || !self.complete.is_pending())
+        };
+        self.follows_writer && self.sorter.as_deref().is_some_and(is_enough)
     }
 
     /// Returns the lowest time that the partition itself allows for the stamp of a record that has not been read.
