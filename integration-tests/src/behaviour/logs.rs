@@ -74,6 +74,10 @@ pub fn consumer_reports_append_time_and_no_gap_at_a_marker(cluster: &dyn Cluster
         finder.assign(&partition, StartOffset::Earliest)?;
         drain(&mut *finder, &partition)?;
         assert_eq!(finder.first_gap(&partition), None);
+
+        let mut listener = cluster.listener_of(&names.group(), &config, waker.clone())?;
+        listener.assign(&partition, StartOffset::Earliest)?;
+        assert_eq!(drain(&mut *listener, &partition)?.0.len(), 2);
     }
     Ok(())
 }

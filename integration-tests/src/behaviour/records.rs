@@ -64,6 +64,10 @@ pub fn offsets_are_looked_up_by_timestamp(cluster: &dyn Cluster, names: &TestNam
         self::admin(cluster)?.log_end_offsets(std::slice::from_ref(&partition), LIMIT)?,
         [4]
     );
+    assert_eq!(
+        self::admin(cluster)?.high_watermarks(std::slice::from_ref(&partition), LIMIT)?,
+        [4]
+    );
     Ok(())
 }
 
