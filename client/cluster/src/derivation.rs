@@ -6,8 +6,8 @@ use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
 /// Pins existing repartition topics to their current partition count, if the derived count would differ.
 ///
 /// For example, an input topic has grown from 2 to 4 partitions, and its repartition topic still has 2. This writes 2
-/// into `topology`, so that every key stays in its partition. Co-partitioned topics are not changed. `count` returns
-/// the partition count of a topic, if the topic exists.
+/// into `topology`, so that every key stays in its partition. A topic that is co-partitioned with a source topic or
+/// a declared one is not changed. `count` returns the partition count of a topic, if the topic exists.
 pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str) -> Option<i32>) {
     let mut known = fixed_partition_counts(topology, &count);
     // One topic at a time, because declaring its count can change the derived counts downstream.
@@ -43,11 +43,18 @@ fn first_count_mismatch(
     mut known: BTreeMap<String, i32>,
     count: &impl Fn(&str) -> Option<i32>,
 ) -> Option<(String, i32)> {
+    let sources = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
+    let mut fixed = BTreeSet::from_iter(sources.chain(known.keys()).cloned());
+    while let Some(names) = copartitioned(topology).find(|names| {
+        let is_fixed = |name: &&str| fixed.contains(*name);
+        names.iter().any(is_fixed) && !names.iter().all(is_fixed)
+    }) {
+        fixed.extend(names.into_iter().map(str::to_owned));
+    }
     derive(topology, &mut known);
     topology.subtopologies.iter().find_map(|s| {
-        let is_copartitioned = |name: &str| s.copartition_groups.iter().any(|g| members(s, g).contains(&name));
         let own = s.repartition_source_topics.iter();
-        let mut own = own.filter(|t| t.partitions == 0 && !is_copartitioned(&t.name));
+        let mut own = own.filter(|t| !fixed.contains(&t.name));
         own.find_map(|t| {
             let (exists, derived) = (count(&t.name)?, known.get(&t.name)?);
             (exists != *derived).then(|| (t.name.clone(), exists))

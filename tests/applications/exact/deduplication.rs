@@ -444,3 +444,23 @@ async fn records_that_wait_in_the_topic_by_key_are_no_duplicates_of_themselves()
     site.run(&topology(Shape::Rekeyed), &[]).await;
     assert_eq!(comparable(site.output()), expected(Shape::Rekeyed, &events));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ids_after_a_repartition_keep_counting_when_the_input_grows() {
+    let cluster = crate::support::cluster_with(&["in", "out"], 2);
+    let dir = tempfile::tempdir().unwrap();
+    for (partitions, ids) in [(3, 0..10), (5, 5..15)] {
+        cluster.add_partitions("in", partitions).unwrap();
+        let records = ids.map(|id| (id.to_string(), id, 1_000 * i64::from(partitions) + id));
+        crate::support::write_timed(&cluster, "in", records);
+        let builder = StreamsBuilder::exact();
+        let input = builder.stream::<String, i64>("in").repartition();
+        input.deduplicate_with(|_, id| *id, days(1), "once").to("out");
+        let app = KafkaStreams::builder("app").state_dir(dir.path());
+        let app = crate::support::caught_up_app(app, &cluster, builder.build().unwrap()).await;
+        crate::support::close(app).await;
+    }
+    let mut ids = cluster.read::<String, i64>("out", StringSerde, I64Serde).unwrap();
+    ids.sort_by_key(|(_, id)| *id);
+    assert!(ids.into_iter().map(|(_, id)| id).eq(0..15));
+}
