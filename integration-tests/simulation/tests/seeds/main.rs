@@ -326,6 +326,11 @@ fn tied_updates_of_a_foreign_table_arrive_in_the_order_of_their_partitions() {
 }
 
 #[test]
+fn the_foreign_table_of_a_join_has_no_part_in_the_lanes_of_the_other() {
+    run_with_operator(4_329_327_055_462, "foreign-key join");
+}
+
+#[test]
 fn exact_combinations_are_rejected_or_equal_the_model() {
     let first = Mode::Exact.first_seed();
     let tally = run_without_failure(first..first + 30);

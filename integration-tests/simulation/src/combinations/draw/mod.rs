@@ -9,9 +9,7 @@ mod rules;
 
 pub(super) use input::closing_records;
 pub(super) use operators::{EXACT_OPERATORS, OPERATORS};
-pub(super) use rules::{
-    FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, is_scattered, node, subtopologies,
-};
+pub(super) use rules::{FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, is_scattered, node};
 
 use millstream::prelude::Topology;
 

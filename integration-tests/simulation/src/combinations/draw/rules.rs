@@ -241,7 +241,7 @@ pub(in super::super) fn has_cycle(plan: &Plan) -> bool {
 }
 
 /// Returns a number for each node. Those of one sub-topology are equal.
-pub(in super::super) fn subtopologies(plan: &Plan) -> Vec<usize> {
+fn subtopologies(plan: &Plan) -> Vec<usize> {
     let mut group: Vec<usize> = (0..plan.nodes.len()).collect();
     for (n, node) in plan
         .nodes
