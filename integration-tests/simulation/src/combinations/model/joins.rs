@@ -204,7 +204,9 @@ impl Model<'_> {
         let cause = self.partition;
         for row in affected {
             // Updates of the primary table keep their order. Those of the foreign table go by the partition of their task.
-            self.partition = self.plan.internal_partition(update.key.id);
+            // If only the final table is defined, the results of a row must stay in the order of their updates.
+            let key = if is_observed { update.key } else { row.key };
+            self.partition = self.plan.internal_partition(key.id);
             // The deletion of a row from an inner join is sent to its last foreign key.
             let foreign = target(&row).or(old_target.filter(|_| !left));
             let mut others = self.states[n].logs[1].iter();
