@@ -9,7 +9,9 @@ mod rules;
 
 pub(super) use input::closing_records;
 pub(super) use operators::{EXACT_OPERATORS, OPERATORS};
-pub(super) use rules::{FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, is_scattered, node};
+pub(super) use rules::{
+    FOLLOW_FOREIGN_KEYS, converges, has_cycle, has_cycle_between, is_scattered, node, subtopologies,
+};
 
 use millstream::prelude::Topology;
 

@@ -235,13 +235,14 @@ fn ancestors(plan: &Plan, n: usize) -> impl Iterator<Item = usize> {
 pub(in super::super) fn has_cycle(plan: &Plan) -> bool {
     let readers = (0..plan.nodes.len()).filter(|n| plan.nodes[*n].op.repartitions());
     has_cycle_between(
-        &subtopologies(plan),
+        &subtopologies(plan, |_, _| true),
         readers.map(|n| (plan.nodes[n].inputs[0], n)).collect(),
     )
 }
 
-/// Returns a number for each node. Those of one sub-topology are equal.
-fn subtopologies(plan: &Plan) -> Vec<usize> {
+/// Returns a number for each node. Those of one sub-topology are equal. `connects` tells whether an operator shares its
+/// task with its input of that side.
+pub(in super::super) fn subtopologies(plan: &Plan, connects: fn(Op, usize) -> bool) -> Vec<usize> {
     let mut group: Vec<usize> = (0..plan.nodes.len()).collect();
     for (n, node) in plan
         .nodes
@@ -249,7 +250,7 @@ fn subtopologies(plan: &Plan) -> Vec<usize> {
         .enumerate()
         .filter(|(_, node)| !node.op.repartitions())
     {
-        for input in &node.inputs {
+        for (_, input) in (node.inputs.iter().enumerate()).filter(|(side, _)| connects(node.op, *side)) {
             let (from, to) = (group[n], group[*input]);
             group.iter_mut().filter(|g| **g == from).for_each(|g| *g = to);
         }

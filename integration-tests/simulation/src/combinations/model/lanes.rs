@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use millstream::dsl::topology::Risk;
 
-use super::super::draw::{has_cycle_between, is_scattered};
+use super::super::draw::{has_cycle_between, is_scattered, subtopologies};
 use super::super::plan::{Identity, Op, Plan, SHARED};
 
 /// Returns the lane of each node. Lanes are numbered in the order of their first inputs.
@@ -23,7 +23,9 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
             origins.push(upstream);
         }
     }
-    let (task, is_input) = (tasks(plan), |n: usize| origins[n].contains(&n));
+    // The foreign table of a join is reached only through topics.
+    let task = subtopologies(plan, |op, side| side == 0 || !matches!(op, Op::ForeignKey { .. }));
+    let is_input = |n: usize| origins[n].contains(&n);
     let mut pairs = Vec::from_iter((0..count).flat_map(|b| (0..b).map(move |a| (a, b))));
     pairs.retain(|(a, b)| is_input(*a) && is_input(*b) && task[*a] == task[*b]);
     // Inputs that meet in a store take precedence.
@@ -41,23 +43,6 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
         .iter()
         .map(|inputs| inputs.first().map_or(0, |n| lanes[*n]))
         .collect()
-}
-
-/// Returns a label for the sub-topology of each node. The foreign table of a join is reached only through topics.
-fn tasks(plan: &Plan) -> Vec<usize> {
-    let mut labels = Vec::from_iter(0..plan.nodes.len());
-    for (n, node) in plan.nodes.iter().enumerate() {
-        let inputs_in_task = match node.op {
-            op if op.repartitions() => 0,
-            Op::ForeignKey { .. } => 1,
-            _ => node.inputs.len(),
-        };
-        for input in &node.inputs[..inputs_in_task] {
-            let (from, to) = (labels[n], labels[*input]);
-            labels.iter_mut().filter(|own| **own == from).for_each(|own| *own = to);
-        }
-    }
-    labels
 }
 
 /// Returns whether the records of node `n` return to their task through a topic, which is then an input of its own.
