@@ -42,6 +42,8 @@ impl Shop {
             .to("sales");
         let app = KafkaStreams::builder("shop").state_dir(self.dir.path().join(name));
         let app = app.session_timeout(seconds(30)).repartition_purge_interval(hours(1));
+        // Back-pressure acts between two turns of a task, and this bounds a turn on any machine.
+        let app = app.buffered_records_per_partition(100);
         running_app(app, &cluster, builder.build().unwrap()).await
     }
 
@@ -153,6 +155,11 @@ async fn a_stalled_instance_pauses_the_writers_of_the_others() {
     }
     assert!(processed <= 4_200, "{processed} records of 10 kB were sent ahead");
     two.handle().resume().unwrap();
+    // Only a stall may time out, however long a busy machine needs for 100 MB. Each payment is processed twice.
+    for step in (0..=20_000).step_by(1_000) {
+        let processed = || one.metrics().records_processed + two.metrics().records_processed;
+        until("processing continues", || processed() >= step).await;
+    }
     shop.assert_sorted(10_000).await;
 }
 
