@@ -5,6 +5,9 @@
 //! MiB memtable with 80-byte rows holds the last 200,000 updates. Checkpoints (changelog offsets) are written in the
 //! same batch as the rows, so rows and offsets agree after a power failure too.
 mod backlog;
+mod blocks;
+#[cfg(test)]
+mod blocks_tests;
 mod budget;
 mod heads;
 mod manifest;
@@ -27,6 +30,7 @@ use rocksdb::{
     SstFileWriter, WriteBatch,
 };
 
+use self::blocks::IndexShare;
 pub(crate) use self::budget::Budget;
 use self::write_memory::{AddedBytes, MemtableAccount};
 use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow, SortedRows, is_valid_range, write_rows};
@@ -53,6 +57,7 @@ pub(crate) struct RocksDatabase {
     family_options: Vec<Options>,
     /// Tracks the memory of this database's memtables. `None` in a read-only handle.
     account: Option<Arc<MemtableAccount>>,
+    indexes: IndexShare,
     checksum: manifest::Checksum,
     poisoned: bool,
 }
@@ -77,7 +82,8 @@ impl RocksDatabase {
             .map(String::as_str)
             .chain([CHECKPOINT_FAMILY])
             .map(str::to_owned);
-        let (account, family_options) = budget.register_stores(written_families.collect(), specs);
+        let indexes = budget.index_share(specs);
+        let (account, family_options) = budget.register_stores(written_families.collect(), specs, indexes.layout);
         let descriptors = names.iter().map(|name| {
             let family = families.iter().position(|family| family == name);
             let options = family.and_then(|family| family_options.get(family)).cloned();
@@ -92,6 +98,7 @@ impl RocksDatabase {
             families,
             family_options,
             account: Some(account),
+            indexes,
             checksum: manifest::Checksum::default(),
             poisoned: false,
         };
@@ -103,6 +110,8 @@ impl RocksDatabase {
             }
             opened.check_layout(family, spec)?;
         }
+        opened.measure_indexes();
+        opened.choose_file_layout();
         opened.allow_flushes();
         Ok(opened)
     }
@@ -116,9 +125,31 @@ impl RocksDatabase {
             families: self.families.clone(),
             family_options: self.family_options.clone(),
             account: None,
+            indexes: IndexShare::new(&self.indexes.cache, self.indexes.families.clone()),
             checksum: manifest::Checksum::default(),
             poisoned: false,
         }
+    }
+
+    fn measure_indexes(&mut self) {
+        let families = self.indexes.families.iter().filter_map(|n| self.family(*n).ok());
+        let bytes = families.filter_map(|family| blocks::whole_index_bytes(&self.database, family));
+        self.indexes.resize(bytes.sum());
+    }
+
+    /// A failure only costs speed, and the next write tries again.
+    fn choose_file_layout(&mut self) {
+        let layout = self.indexes.cache.layout();
+        if layout == self.indexes.layout {
+            return;
+        }
+        for &n in &self.indexes.families {
+            if let Ok(Err(error)) = self.family(n).map(|family| layout.apply(&self.database, family)) {
+                return tracing::debug!(%error, "the layout of new RocksDB files was not changed");
+            }
+            self.family_options[n].set_block_based_table_factory(&self.indexes.cache.table_options(layout));
+        }
+        self.indexes.layout = layout;
     }
 
     /// Allows other threads to flush this database's memtables.
@@ -344,7 +375,7 @@ impl Database for RocksDatabase {
         out.clear();
         let value = self
             .database
-            .get_pinned_cf(self.family(family)?, key)
+            .get_pinned_cf_opt(self.family(family)?, key, &self.indexes.lookup_options(family))
             .map_err(|error| self.error(&error))?;
         if let Some(value) = &value {
             out.extend_from_slice(value);
@@ -353,10 +384,11 @@ impl Database for RocksDatabase {
     }
 
     fn get_many(&self, family: usize, keys: &[&[u8]], found: &mut dyn FnMut(usize, Option<&[u8]>)) {
+        let options = self.indexes.lookup_options(family);
         let Ok(family) = self.family(family) else { return };
         for (index, value) in self
             .database
-            .batched_multi_get_cf(family, keys, false)
+            .batched_multi_get_cf_opt(family, keys, false, &options)
             .iter()
             .enumerate()
         {
@@ -470,7 +502,10 @@ impl Database for RocksDatabase {
         if let Some(account) = &self.account {
             account.add(&added);
         }
-        self.checksum.refresh(&self.path);
+        if self.checksum.refresh(&self.path) {
+            self.measure_indexes();
+        }
+        self.choose_file_layout();
         Ok(())
     }
 
@@ -481,6 +516,7 @@ impl Database for RocksDatabase {
         if is_file {
             self.ingest_sst_file(family, rows)?;
             self.checksum.save(&self.path)?;
+            self.measure_indexes();
         }
         self.apply(&mut |batch| {
             if !is_file {

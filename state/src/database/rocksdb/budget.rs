@@ -2,11 +2,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options,
-    UniversalCompactOptions,
-};
+use rocksdb::{DBCompactionStyle, DBCompressionType, Options, UniversalCompactOptions};
 
+use super::blocks::{BlockCache, FileLayout, IndexShare};
 use super::write_memory::{MemtableAccount, WriteMemory};
 use super::{backlog, heads, open_files};
 use crate::format::{is_append_only, suffix_bytes};
@@ -28,7 +26,6 @@ const VERIFY_WALS: &str = "track_and_verify_wals=true";
 /// The disk space for all write-ahead logs, followed by the minimum and maximum for one database.
 const WAL_BYTES: usize = 1024 * MIB;
 const WAL_BYTES_PER_DATABASE: (usize, usize) = (MIB, 64 * MIB);
-const BLOCK_BYTES: usize = 4096;
 /// The number of level 0 files that triggers a compaction in a stream-stream join store. Its rows are short-lived: most
 /// expire before a second compaction, and few are ever read.
 const SHORT_LIVED_COMPACTION_TRIGGER: i32 = 8;
@@ -38,7 +35,7 @@ const SHORT_LIVED_COMPRESSION: [DBCompressionType; 3] =
 
 /// The resources shared by all databases of the process.
 pub(crate) struct Budget {
-    cache: Cache,
+    cache: Arc<BlockCache>,
     write_memory: Arc<WriteMemory>,
     write_bytes: usize,
     open_files: usize,
@@ -51,8 +48,7 @@ impl Budget {
         let memory_bytes = memory_bytes - row_cache_bytes(memory_bytes);
         let write_bytes = memory_bytes / 2;
         Self {
-            // Unlike an LRU cache, a HyperClockCache is not split into shards that may be too small for a filter block.
-            cache: Cache::new_hyper_clock_cache(memory_bytes - write_bytes, 0),
+            cache: BlockCache::new(memory_bytes - write_bytes),
             write_memory: WriteMemory::new(write_bytes, memtable_limit(write_bytes)),
             write_bytes,
             open_files: open_files::raise_limit(),
@@ -88,11 +84,17 @@ impl Budget {
         options
     }
 
+    pub(super) fn index_share(&self, specs: &[StoreSpec]) -> IndexShare {
+        let families = (0..specs.len()).filter(|n| is_read_by_key(&specs[*n].kind));
+        IndexShare::new(&self.cache, families.collect())
+    }
+
     /// Registers a database with the memtable budget. Returns its account and the options of each of its stores.
     pub(super) fn register_stores(
         &self,
         families: Vec<String>,
         specs: &[StoreSpec],
+        layout: FileLayout,
     ) -> (Arc<MemtableAccount>, Vec<Options>) {
         // Size the Bloom filter for the memtable that a store gets when all stores are busy. If the memtable grows
         // larger, the filter only has more false positives.
@@ -102,6 +104,9 @@ impl Budget {
         let account = self.write_memory.register(families, specs.len() * filter_bytes);
         let of_store = |spec: &StoreSpec| {
             let mut options = self.family_options(suffix_bytes(&spec.kind) > 0);
+            if is_read_by_key(&spec.kind) {
+                options.set_block_based_table_factory(&self.cache.table_options(layout));
+            }
             if account.has_filters() {
                 options.set_memtable_prefix_bloom_ratio(filter_bytes as f64 / self.write_buffer_bytes() as f64);
                 options.set_memtable_whole_key_filtering(true);
@@ -127,23 +132,9 @@ impl Budget {
     /// Returns the options of a column family. `heads` enables the prefix filters that speed up window and session
     /// reads.
     pub(super) fn family_options(&self, heads: bool) -> Options {
-        let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&self.cache);
-        blocks.set_block_size(BLOCK_BYTES);
-        blocks.set_bloom_filter(10.0, false);
-        // Filters and indexes count against the budget too.
-        blocks.set_cache_index_and_filter_blocks(true);
-        blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
-        // Partition indexes and filters, so that a read loads one block of each and large files need not fit into the
-        // cache. Their top levels are pinned, and all of a flushed file: it is small, and most lookups check it.
-        blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-        blocks.set_partition_filters(true);
-        blocks.set_metadata_block_size(BLOCK_BYTES);
-        blocks.set_pin_top_level_index_and_filter(true);
-        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
         // A commit's rows are sorted, so each insert can start from the position of the previous one.
         let mut options = options_from(INSERT_HINT_OPTION);
-        options.set_block_based_table_factory(&blocks);
+        options.set_block_based_table_factory(&self.cache.table_options(FileLayout::Partitioned));
         options.set_write_buffer_size(self.write_buffer_bytes());
         options.set_arena_block_size(ARENA_BYTES);
         backlog::postpone_stalls(&mut options);
@@ -163,6 +154,10 @@ fn options_from(text: &str) -> Options {
     let options = Options::default().get_options_from_string(text);
     debug_assert!(options.is_ok(), "RocksDB rejects {text}");
     options.unwrap_or_default()
+}
+
+fn is_read_by_key(kind: &StoreKind) -> bool {
+    matches!(kind, StoreKind::KeyValue { .. })
 }
 
 /// Returns whether the rows of a store are long-lived, which suits universal compaction. The other stores are queues.

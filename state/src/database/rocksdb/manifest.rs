@@ -29,14 +29,15 @@ impl Checksum {
             .map_err(|error| classify_open_error(directory, true, &format!("cannot write {CHECKSUM_FILE}: {error}")))
     }
 
-    /// Includes the edits of flushes and compactions. If there are none, this costs one `stat` call.
+    /// Includes the edits of flushes and compactions, and returns whether there were any. If not, this costs one `stat` call.
     ///
     /// No checkpoint depends on these edits, so a failure only leaves them unchecked until the next call.
-    pub(super) fn refresh(&mut self, directory: &Path) {
+    pub(super) fn refresh(&mut self, directory: &Path) -> bool {
         let is_current = fs::metadata(&self.manifest).is_ok_and(|file| file.len() == self.length);
         if !is_current && let Err(error) = self.save(directory) {
             tracing::debug!(%error, "the checksum of the RocksDB manifest was not updated");
         }
+        !is_current
     }
 
     fn try_save(&mut self, directory: &Path) -> io::Result<()> {

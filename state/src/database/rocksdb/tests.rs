@@ -108,6 +108,7 @@ impl Fixture {
                 families,
                 checkpoints,
                 account: None,
+                indexes: self.budget.index_share(&[]),
                 checksum: manifest::Checksum::default(),
                 poisoned: false,
             };
