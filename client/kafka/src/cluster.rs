@@ -318,8 +318,12 @@ impl Cluster for KafkaCluster {
         match &self.records {
             #[cfg(feature = "rdkafka")]
             RecordClient::Rdkafka(_) => self.consumer_of(group_id, config, waker),
-            RecordClient::Native { consumers, .. } => {
-                let settings = consumer::Settings::for_listener();
+            RecordClient::Native {
+                consumers,
+                consumer_settings,
+                ..
+            } => {
+                let settings = consumer_settings.for_listener();
                 let shared = consumers.with_request_timeout(consumers.request_timeout() + settings.max_wait());
                 Ok(Box::new(NativeConsumer::new(shared, config, settings, waker)))
             }

@@ -41,11 +41,12 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// With only one partition, a long wait delays no other fetch.
-    pub(crate) fn for_listener() -> Self {
+    /// With only one partition, a long wait delays no other fetch. Its records are small, and results wait for each.
+    pub(crate) fn for_listener(&self) -> Self {
         Self {
             wait_ms: 2_500,
-            ..Self::default()
+            min_bytes: 1,
+            ..self.clone()
         }
     }
 

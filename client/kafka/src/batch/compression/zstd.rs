@@ -1,5 +1,7 @@
 //! The zstd codec in pure Rust, for builds without a C compiler. It reads every frame, but compresses less and more
 //! slowly than libzstd.
+use std::sync::Once;
+
 use ruzstd::{
     decoding::{DEFAULT_MAX_WINDOW_SIZE, FrameDecoder, StreamingDecoder, errors::FrameDecoderError},
     encoding::{CompressionLevel, compress},
@@ -9,6 +11,15 @@ use super::{DecompressError, read_bounded};
 
 /// The largest window for the reused decoder, which allocates the whole window before it reads a frame.
 const WINDOW_BYTES: u64 = 8 << 20;
+
+fn warn_once() {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            "zstd batches use the Rust codec, which is several times slower than libzstd; enable the cargo feature `zstd` of millstream"
+        );
+    });
+}
 
 /// The zstd encoder. It supports only one compression level.
 pub(crate) struct Encoder;
@@ -20,6 +31,7 @@ impl Encoder {
 
     #[expect(clippy::unused_self, reason = "as the one of libzstd")]
     pub(super) fn compress(&self, input: &[u8], out: &mut Vec<u8>) -> bool {
+        warn_once();
         compress(input, out, CompressionLevel::Fastest);
         true
     }
@@ -37,6 +49,7 @@ impl Default for Decoder {
 
 impl Decoder {
     pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
+        warn_once();
         let mut rest = input;
         while !rest.is_empty() {
             let frame_start = rest;
