@@ -12,7 +12,7 @@ use crate::{
 
 pub const CHUNK_BYTES: usize = 16 * 1024;
 /// The fixed size of an encoded record: its stamp, offset, timestamp and three lengths.
-const FIXED_BYTES: usize = 44;
+pub(super) const FIXED_BYTES: usize = 44;
 const NULL: u32 = u32::MAX;
 
 /// Keeps the full chunks of a thread's queues within a memory budget.
@@ -80,53 +80,70 @@ impl Queue {
 
     #[inline]
     pub(super) fn push(&mut self, stamp: Stamp, record: &RawRecord<'_>, store: &Rc<dyn ChunkStore>) -> io::Result<()> {
-        let headers = pack(record.headers);
-        let parts = [record.key, record.value, Some(&headers[..])];
-        let bytes = FIXED_BYTES + parts.iter().flatten().map(|part| part.len()).sum::<usize>();
+        encode(stamp, record, |bytes| self.chunk_for(bytes, store))
+    }
+
+    /// Adds the first record of `encoded`, and returns its size.
+    #[inline]
+    pub(super) fn push_encoded(&mut self, encoded: &[u8], store: &Rc<dyn ChunkStore>) -> io::Result<usize> {
+        let bytes = decode(encoded).ok_or(io::ErrorKind::InvalidData)?.bytes;
+        self.chunk_for(bytes, store)?.extend_from_slice(&encoded[..bytes]);
+        Ok(bytes)
+    }
+
+    #[inline]
+    fn chunk_for(&mut self, bytes: usize, store: &Rc<dyn ChunkStore>) -> io::Result<&mut Vec<u8>> {
         if !self.back.is_empty() && self.back.len() + bytes > CHUNK_BYTES {
             let full = std::mem::replace(&mut self.back, Vec::with_capacity(CHUNK_BYTES));
             self.middle.push_back(store.clone().put(full)?);
         }
-        let out = if self.front.is_empty() {
-            &mut self.front
-        } else {
-            &mut self.back
-        };
-        out.reserve(bytes);
-        out.extend_from_slice(&stamp.to_bits().to_ne_bytes());
-        out.extend_from_slice(&record.offset.to_ne_bytes());
-        out.extend_from_slice(&record.timestamp.to_ne_bytes());
-        for part in parts {
-            write_part(part, out);
+        Ok(match self.front.is_empty() {
+            true => &mut self.front,
+            false => &mut self.back,
+        })
+    }
+
+    /// Moves the chunks of large records to the store. Nothing may be pushed afterwards, and [`load`](Self::load) must precede a read.
+    #[inline]
+    pub(super) fn unload(&mut self, store: &Rc<dyn ChunkStore>) -> io::Result<()> {
+        if self.back.len() > CHUNK_BYTES {
+            self.middle
+                .push_back(store.clone().put(std::mem::take(&mut self.back))?);
+        }
+        if self.front.len() > CHUNK_BYTES {
+            self.middle
+                .push_front(store.clone().put(std::mem::take(&mut self.front))?);
         }
         Ok(())
+    }
+
+    /// Makes the next chunk the first, if there is no first.
+    #[inline]
+    pub(super) fn load(&mut self) -> io::Result<()> {
+        if self.front.is_empty() {
+            match self.middle.pop_front() {
+                Some(chunk) => self.front = chunk.load()?,
+                None => std::mem::swap(&mut self.front, &mut self.back),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the encoded records from the head to the end of its chunk.
+    #[inline]
+    pub(super) fn encoded(&self) -> &[u8] {
+        self.front.get(self.head_offset..).unwrap_or_default()
     }
 
     /// Returns the stamp and the offset of the head.
     #[inline]
     pub(super) fn peek(&self) -> Option<(Stamp, i64)> {
-        let rest = &mut self.front.get(self.head_offset..)?;
-        Some((
-            Stamp::from_bits(u128::from_ne_bytes(take(rest)?)),
-            i64::from_ne_bytes(take(rest)?),
-        ))
+        decode_position(self.encoded())
     }
 
     #[inline]
     pub(super) fn head(&self) -> Option<QueuedRecord<'_>> {
-        let rest = &mut self.front.get(self.head_offset + size_of::<Stamp>()..)?;
-        Some(QueuedRecord {
-            record: RawRecord {
-                offset: i64::from_ne_bytes(take(rest)?),
-                timestamp: i64::from_ne_bytes(take(rest)?),
-                key: read_part(rest)?,
-                value: read_part(rest)?,
-                topic: None,
-                headers: RawHeaders::None,
-            },
-            headers: read_part(rest)??,
-            bytes: self.front.len() - self.head_offset - rest.len(),
-        })
+        decode(self.encoded())
     }
 
     /// Removes the head record, whose encoded size is `bytes`.
@@ -137,13 +154,56 @@ impl Queue {
             self.head_offset = 0;
             self.front.clear();
             self.front.shrink_to(2 * CHUNK_BYTES);
-            match self.middle.pop_front() {
-                Some(chunk) => self.front = chunk.load()?,
-                None => std::mem::swap(&mut self.front, &mut self.back),
-            }
+            self.load()?;
         }
         Ok(())
     }
+}
+
+/// Appends a record to the buffer that `buffer_for` chooses for its size.
+#[inline]
+pub(super) fn encode<'a>(
+    stamp: Stamp,
+    record: &RawRecord<'_>,
+    buffer_for: impl FnOnce(usize) -> io::Result<&'a mut Vec<u8>>,
+) -> io::Result<()> {
+    let headers = pack(record.headers);
+    let parts = [record.key, record.value, Some(&headers[..])];
+    let bytes = FIXED_BYTES + parts.iter().flatten().map(|part| part.len()).sum::<usize>();
+    let out = buffer_for(bytes)?;
+    out.reserve(bytes);
+    out.extend_from_slice(&stamp.to_bits().to_ne_bytes());
+    out.extend_from_slice(&record.offset.to_ne_bytes());
+    out.extend_from_slice(&record.timestamp.to_ne_bytes());
+    for part in parts {
+        write_part(part, out);
+    }
+    Ok(())
+}
+
+/// Returns the stamp and the offset of the first record.
+#[inline]
+pub(super) fn decode_position(mut encoded: &[u8]) -> Option<(Stamp, i64)> {
+    let stamp = Stamp::from_bits(u128::from_ne_bytes(take(&mut encoded)?));
+    Some((stamp, i64::from_ne_bytes(take(&mut encoded)?)))
+}
+
+/// Returns the first record.
+#[inline]
+pub(super) fn decode(encoded: &[u8]) -> Option<QueuedRecord<'_>> {
+    let rest = &mut encoded.get(size_of::<Stamp>()..)?;
+    Some(QueuedRecord {
+        record: RawRecord {
+            offset: i64::from_ne_bytes(take(rest)?),
+            timestamp: i64::from_ne_bytes(take(rest)?),
+            key: read_part(rest)?,
+            value: read_part(rest)?,
+            topic: None,
+            headers: RawHeaders::None,
+        },
+        headers: read_part(rest)??,
+        bytes: encoded.len() - rest.len(),
+    })
 }
 
 #[inline]

@@ -95,7 +95,7 @@ impl Sorter {
     pub(super) fn first_time(&self) -> Option<i64> {
         match self.restored {
             Some(_) => Some(self.last_released.0),
-            None => self.held.peek().map(|((time, _), _)| time),
+            None => self.held.first().map(|((time, _), _)| time),
         }
     }
 
@@ -260,7 +260,7 @@ impl Input {
         sorter.is_detached &= sorter.held.len() > 0;
         let follows = self.follows_journal();
         loop {
-            let (position, first) = (self.position, sorter.held.peek().map(|(first, _)| first));
+            let (position, first) = (self.position, sorter.held.first().map(|(first, _)| first));
             let Some(source) = self.sorted_source() else { break };
             if sorter.restored.is_some() {
                 return Ok(Next::Bound(source.held_stamp((sorter.last_released.0, 0))));
@@ -319,7 +319,7 @@ impl Input {
     /// Returns the timestamp of the record that `next_sorted` has found, if that is held.
     pub(super) fn next_held_timestamp(&self) -> Option<i64> {
         let sorter = self.sorter().filter(|sorter| sorter.is_next_held)?;
-        sorter.held.peek().map(|(_, timestamp)| timestamp)
+        sorter.held.first().map(|(_, timestamp)| timestamp)
     }
 
     /// Processes the record that `next_sorted` has found. `process_head` takes one from the buffer. Returns false if the
@@ -367,15 +367,14 @@ impl Input {
 
     #[inline]
     fn process_held(&mut self, sorter: &mut Sorter, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
-        let Some(((position, timestamp), held)) = sorter.held.peek().zip(sorter.held.head()) else {
-            return Err(buffer_failed(std::io::ErrorKind::InvalidData.into(), task));
-        };
+        let ((position, timestamp), held) = sorter.held.head().map_err(|e| buffer_failed(e, task))?;
         let earlier = self.follows_journal().then_some(Admission::Processed);
         match graph.admit(self.source, held.record(), timestamp, earlier) {
             Err(e) if e.is_deferral() => return Ok(false),
             admitted => admitted.map_err(|e| at_record(*e, &self.partition, position.1, task))?,
         };
-        sorter.held.pop(held.bytes).map_err(|e| buffer_failed(e, task))?;
+        let bytes = held.bytes;
+        sorter.held.pop(bytes).map_err(|e| buffer_failed(e, task))?;
         sorter.last_released = sorter.last_released.max(position);
         self.partition_time = self.partition_time.max(timestamp);
         if let Some(source) = self.sorted_source() {
