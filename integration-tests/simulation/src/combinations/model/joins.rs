@@ -178,6 +178,15 @@ impl Model<'_> {
         }
     }
 
+    /// As in Kafka Streams, a lookup finds a row without its timestamp while `suppress` holds an update of it.
+    fn lacks_timestamp(&self, n: usize, key: Key) -> bool {
+        match self.plan.nodes[n].op {
+            Op::TimeLimit(_) if self.states[n].due.keys().any(|due| due.key == key) => true,
+            Op::TimeLimit(_) | Op::TableFilter { .. } => self.lacks_timestamp(self.plan.nodes[n].inputs[0], key),
+            _ => false,
+        }
+    }
+
     pub(super) fn read_subscriptions(&mut self, n: usize, left: bool) {
         let mut updates = std::mem::take(&mut self.states[n].unjoined);
         updates.sort_by_key(|(writer, _)| *writer);
@@ -217,6 +226,7 @@ impl Model<'_> {
             } else if new.is_some() || side == 1 || old_target.is_some_and(|old| is_view || Some(old) != target(&row)) {
                 // As in Kafka Streams, a primary row without a result causes a tombstone only if it leaves a foreign key.
                 // If the foreign table has no store of its own, each update of an existing row does.
+                let other = other.filter(|other| !self.lacks_timestamp(self.plan.nodes[n].inputs[1], other.key));
                 let time = other.map_or(update.time, |other| other.time.max(update.time));
                 self.send(n, Record { new, time, ..row });
             }

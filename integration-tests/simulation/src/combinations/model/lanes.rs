@@ -91,7 +91,7 @@ pub(super) fn is_off_clock(plan: &Plan, source: usize) -> bool {
             .all(|other| other == source || !plan.upstream(n).contains(&other)),
     };
     let mut downstream = (source..plan.nodes.len()).filter(|n| plan.upstream(*n).contains(&source));
-    let is_plain = !plan.producers(source).is_repartitioned && plan.sorting.is_none();
+    let is_plain = !plan.producers(source).is_repartitioned && plan.sort_bound_ms(source).is_none();
     is_plain && plan.accepts(Risk::OutputOrder) && downstream.all(is_alone)
 }
 

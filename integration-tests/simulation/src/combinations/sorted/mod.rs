@@ -142,20 +142,24 @@ impl Plan {
     }
 
     pub(super) fn with_sorting_options(&self, source: usize, mut topic: Consumed<i64, i64>) -> Consumed<i64, i64> {
-        let Some(sorting) = self.sorting.as_ref().filter(|_| self.nodes[source].inputs.is_empty()) else {
+        if self.sorting.is_none() || !self.nodes[source].inputs.is_empty() {
             return topic;
-        };
+        }
         if let Some(delay_ms) = self.kafka_delay_ms(source) {
             topic = topic
                 .timestamps(TimestampExtractor::custom(move |row| row.timestamp - delay_ms))
                 .tombstone_time(move |tombstone| tombstone.timestamp - delay_ms);
         }
-        let number = self.source_number(source);
-        let (bound_ms, other_ms) = (sorting.bounds_ms[number], sorting.other_bounds_ms[number]);
-        match bound_ms > 0 || (other_ms > 0 && sorting.keeps_option) {
-            true => topic.sort_within(millis(bound_ms.unsigned_abs())),
-            false => topic,
+        match self.sort_bound_ms(source) {
+            Some(bound_ms) => topic.sort_within(millis(bound_ms.unsigned_abs())),
+            None => topic,
         }
+    }
+
+    pub(super) fn sort_bound_ms(&self, source: usize) -> Option<i64> {
+        let (sorting, number) = (self.sorting.as_ref()?, self.source_number(source));
+        let (bound_ms, other_ms) = (sorting.bounds_ms[number], sorting.other_bounds_ms[number]);
+        (bound_ms > 0 || (other_ms > 0 && sorting.keeps_option)).then_some(bound_ms)
     }
 
     pub(super) fn with_other_bounds(&self) -> Self {

@@ -68,7 +68,8 @@ impl Plan {
         let mut plan = self.clone();
         if let Some(sorting) = &mut plan.sorting {
             sorting.bounds_ms.fill(0);
-            sorting.keeps_option = false;
+            // Only the option keeps a source in the clock that no sink has to wait for.
+            sorting.keeps_option = self.accepts(Risk::OutputOrder);
         }
         plan
     }
