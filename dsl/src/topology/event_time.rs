@@ -99,7 +99,8 @@ use std::time::Duration;
 ///   warning is logged. `Consumed::max_ahead` prevents this if its limit is below the grace period.
 /// - **The clock of an instance jumps.** No effect on the order, unless `close_when_idle` is set: then a jump forward
 ///   makes records late, with a warning.
-/// - **Source partitions are added.** Readers wait for the new tasks as soon as the brokers report the partitions.
+/// - **Source partitions are added.** Readers wait for the new tasks within a second. If the partitions get records before
+///   that, those can be processed out of order, and a warning is logged.
 /// - **Another producer writes to an ordered topic, such as a dead-letter replay.** The record is processed
 ///   immediately, with a warning.
 ///

@@ -74,8 +74,30 @@ fn copies_and_counts_count_nothing() {
     assert_eq!(counted(&beside), 0);
 }
 
+#[test]
+fn a_sorted_copy_warns_of_records_beyond_its_bound() {
+    let copy = |b: &StreamsBuilder| {
+        b.stream(Consumed::<String, i64>::from("in").sort_within(seconds(1)))
+            .to("out")
+    };
+    let lines = advice(capture_warnings(|| assert_eq!(counted(&copy), 2)));
+    assert!(lines.len() == 1 && lines[0].contains("millis(3500)"), "{lines:#?}");
+}
+
 /// Operators whose result for a key can depend on the order of its records.
-const BY_KEY: [fn(&StreamsBuilder); 10] = [
+const BY_KEY: [fn(&StreamsBuilder); 12] = [
+    |b| {
+        counts(
+            &input(b).group_by_key().count().updates(),
+            9_000,
+            EmitStrategy::OnWindowClose,
+        )
+        .to("out")
+    },
+    |b| {
+        let rows = input(b).to_table_with(Materialized::named("rows").versioned(hours(1)));
+        rows.to_stream().to("out");
+    },
     |b| drop(input(b).group_by_key().reduce(|_, last| *last)),
     |b| drop(input(b).group_by(|_, n| *n).aggregate(|| 0, |_, n, all| 10 * all + n)),
     |b| drop(input(b).group_by_key().windowed_by(patient()).reduce(|_, last| *last)),

@@ -19,6 +19,7 @@ mod lagging;
 mod old_rows;
 mod own_results;
 mod partitions;
+mod passed_time;
 mod pending_timers;
 mod placement;
 mod rejections;

@@ -1,13 +1,13 @@
 //! Derives how far the records of each source may be behind their partition before a result changes.
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use millstream_state::StoreKind;
 
 use crate::{
     engine::disorder::OrderNeed,
     topology::{
-        Risk, TopicKind, TopicRef, TopologyWriter,
-        node::{Node, children, dependents, reachable, store_owner, timing},
+        Risk, StoreBuilder, TopicKind, TopicRef, TopologyWriter,
+        node::{Node, children, dependents, reachable, reachable_from, store_owner, timing},
         operator::{Order, Output, Requests, Span, Updates},
     },
     window::whole_millis,
@@ -38,10 +38,16 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
         Some((tolerance_ms(writer, &nodes[*n], is_reached)?, *n))
     };
     let certain = reached.iter().filter_map(tolerance).min();
-    let by_key = reached.iter().find(|n| may_depend_on_order(writer, **n));
+    let by_key = reached
+        .iter()
+        .find(|n| may_depend_on_order(writer, **n) || passes_disorder_on(writer, **n, &reached));
+    let by_key = by_key.filter(|_| writer.event_time.exact && !writer.accepted.contains(&Risk::ArrivalOrder));
     let by_key = by_key.filter(|_| certain.is_none_or(|(ms, _)| ms > 0));
-    let (tolerance_ms, operator) = by_key.map(|n| (0, *n)).or(certain)?;
     let topics = nodes[source].source_topics();
+    let bound = writer.sort_bounds.get(topics.first()?.name());
+    // If no operator needs the order of a sorted source, its output does.
+    let output = reached.last().filter(|_| bound.is_some()).map(|n| (0, *n));
+    let (tolerance_ms, operator) = by_key.map(|n| (0, *n)).or(certain).or(output)?;
     let names = Vec::from_iter(topics.iter().map(|topic| format!("`{}`", topic.name())));
     let site = writer.sites.get(&nodes[source].name).copied().unwrap_or_default();
     Some(OrderNeed {
@@ -49,11 +55,7 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
         operator: writer.name_with_location(operator),
         tolerance_ms,
         is_by_key: by_key.is_some(),
-        sorted_within_ms: writer
-            .sort_bounds
-            .get(topics.first()?.name())
-            .copied()
-            .map(whole_millis),
+        sorted_within_ms: bound.copied().map(whole_millis),
         written_by: writer.written_by.get(topics.first()?.name()).cloned(),
         reads_requests: reached.iter().any(|n| nodes[*n].operator.requests == Requests::Admits),
         is_ordered: writer.event_time.ordered,
@@ -68,10 +70,28 @@ fn restores_order(node: &Node) -> bool {
     })
 }
 
-/// Whether the node is a table or an aggregation of an exact topology, whose results can depend on the order within a key.
+/// Whether the node is a table whose rows are right in any order, but whose updates are used as a stream. A versioned table
+/// then emits a stale row last, and a count gives an update the timestamp of a later record, which selects another window.
+fn passes_disorder_on(writer: &TopologyWriter, index: usize, reached: &BTreeSet<usize>) -> bool {
+    let nodes = &writer.nodes;
+    let is_owned = |store: &&StoreBuilder| store_owner(nodes, &store.spec.name) == Some(index);
+    let Some(store) = writer.stores.iter().find(is_owned) else {
+        return false;
+    };
+    let is_versioned = matches!(store.spec.kind, StoreKind::Versioned { .. });
+    let has_clock = |stream| {
+        reachable_from(nodes, stream)
+            .iter()
+            .any(|n| timing(&nodes[*n]).is_some())
+    };
+    let mut downstream = reachable_from(nodes, index).into_iter().filter(|n| reached.contains(n));
+    downstream.any(|n| nodes[n].operator.output == Output::Stream && (is_versioned || has_clock(n)))
+}
+
+/// Whether the node is a table or an aggregation whose results can depend on the order within a key.
 fn may_depend_on_order(writer: &TopologyWriter, index: usize) -> bool {
     let (nodes, node) = (&writer.nodes, &writer.nodes[index]);
-    if node.operator.order != Order::Key || !writer.event_time.exact || writer.accepted.contains(&Risk::ArrivalOrder) {
+    if node.operator.order != Order::Key {
         return false;
     }
     match writer.stores.iter().find(|store| node.uses(store)) {

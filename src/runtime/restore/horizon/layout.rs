@@ -71,6 +71,25 @@ pub(super) fn look_up(
     Ok(inputs.map(input).collect())
 }
 
+/// Busy partitions advance without a horizon, so they may have passed the records that a new one got before it was found.
+pub(super) fn warn_of_unawaited_records(admin: &mut dyn Admin, old: &Layout, new: &Layout) {
+    let is_added = |p: &TopicPartition| old.get(&p.topic).is_some_and(|input| p.partition >= input.partitions);
+    let added = Vec::from_iter(partitions(new).filter(is_added));
+    let Some(first) = added.first() else { return };
+    let records = admin
+        .high_watermarks(&added, REQUEST_TIMEOUT)
+        .map(|ends| ends.iter().sum::<i64>())
+        .ok();
+    if records != Some(0) {
+        tracing::warn!(
+            topic = &*first.topic,
+            records,
+            "added partitions got records before the application found them, so those may be processed out of order without \
+             being counted; let producers use new partitions only after a second, or add them while the application is stopped"
+        );
+    }
+}
+
 /// Returns all partitions that lanes read.
 pub(super) fn partitions(layout: &Layout) -> impl Iterator<Item = TopicPartition> {
     let topics = layout.iter().filter(|(_, input)| input.lane.is_some());

@@ -58,6 +58,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// How often partition counts are looked up while it does. This is below the default `max_delay`, so that no horizon passes a new partition.
+const GROWTH_INTERVAL: Duration = Duration::from_millis(800);
 /// Brokers log each request that they deny.
 const DENIED_INTERVAL: Duration = Duration::from_secs(300);
 const BACKOFF: Duration = Duration::from_millis(500);
@@ -88,6 +90,8 @@ pub(crate) struct HorizonTracker {
     /// The instance's tasks at the last lookup of the layout.
     tasks: BTreeSet<TaskId>,
     layout_at: Duration,
+    /// The highest time seen at that lookup.
+    layout_ms: i64,
     /// When end offsets may next be looked up for reported promises.
     promises_at: Duration,
     /// The start and end offsets of repartition topics from before ordering was enabled. Checked once for unread
@@ -167,6 +171,7 @@ impl HorizonTracker {
             layout: Layout::new(),
             tasks: BTreeSet::new(),
             layout_at: Duration::ZERO,
+            layout_ms: -1,
             promises_at: Duration::ZERO,
             needs_probe: true,
             unordered_bounds: None,
@@ -296,11 +301,15 @@ impl HorizonTracker {
 
     fn update_layout(&mut self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<()> {
         let tasks = self.shared.tasks();
-        if (tasks != self.tasks || now >= self.layout_at)
+        let seen_ms = self.shared.max_seen_ms();
+        let may_pass_new_partitions =
+            seen_ms > self.layout_ms && now + REFRESH_INTERVAL >= self.layout_at + GROWTH_INTERVAL;
+        if (tasks != self.tasks || now >= self.layout_at || may_pass_new_partitions)
             && let Some(layout) = layout::look_up(admin, (&self.topology, &self.application_id), &self.topics, &tasks)?
         {
-            (self.tasks, self.layout_at) = (tasks, now + REFRESH_INTERVAL);
+            (self.tasks, self.layout_at, self.layout_ms) = (tasks, now + REFRESH_INTERVAL, seen_ms);
             if layout != self.layout {
+                layout::warn_of_unawaited_records(admin, &self.layout, &layout);
                 (self.layout, self.refresh_at, self.retry_at, self.needs_probe) = (layout, now, now, true);
                 self.progress.iter_mut().for_each(ProgressExchange::on_new_layout);
             }

@@ -79,8 +79,8 @@ impl InputOrder {
             Self::Source(source) => {
                 metadata.last_stamp_ms = Some(source.time);
                 metadata.checkpoint = source.sorter.as_ref().and_then(|sorter| sorter.checkpoint(position));
-                if source.commits_promise && source.complete.reached >= source.time {
-                    metadata.version.complete_ms = source.complete.reached.max(0);
+                if source.commits_promise && source.promised_ms() >= source.time {
+                    metadata.version.complete_ms = source.promised_ms().max(0);
                 }
             }
             Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),

@@ -23,6 +23,8 @@ const YEAR_3000_MS: i64 = 32_503_680_000_000;
 const YEAR_2001_MS: i64 = 978_307_200_000;
 /// A clock that is further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal.
 const MAX_SKEW_MS: i64 = 1_000;
+/// `finish` passes the timestamps that the default `max_ahead` allows, so a promise this far ahead can be right.
+const MAX_PROMISE_AHEAD_MS: i64 = 60_000;
 /// A partition that delays results by this much, for as long, is reported.
 pub(super) const FAR_BEHIND_MS: i64 = 30_000;
 
@@ -42,6 +44,10 @@ pub(in crate::task::input) struct Source {
     /// Like `max_fetched_ms`, but never raised to the stamp of a late record.
     newest_ms: i64,
     pub(super) sorter: Option<Box<Sorter>>,
+    /// Whether it has a sorter, also while that is taken out.
+    is_sorted: bool,
+    /// Whether its records go before those of another source with the same timestamp.
+    precedes_ties: bool,
     pub(super) activity: Activity,
     /// The time of the last buffered record.
     pub(super) buffered_to: i64,
@@ -137,7 +143,7 @@ impl Source {
         source.commits_promise = topology.event_time().is_exact();
         // Other tasks have acted on this promise, so a record is late after a restart too.
         let promised_ms = metadata.version.complete_ms;
-        if promised_ms > 0 && source.commits_promise && source.is_trusted(promised_ms) {
+        if promised_ms > 0 && source.commits_promise && promised_ms.saturating_sub(wall_ms) <= MAX_PROMISE_AHEAD_MS {
             source.complete.reached = promised_ms;
         }
         // A history is sorted when it is loaded.
@@ -150,7 +156,18 @@ impl Source {
             bound.map(millis)
         };
         source.sorter = Sorter::open(input, bound_ms, time, store);
+        source.is_sorted = source.sorter.is_some();
+        source.precedes_ties = source.commits_promise && rank + 1 < plan.sources.len();
         source
+    }
+
+    /// Returns the time up to which other inputs may have passed the partition. A longer bound must not take that back.
+    pub(super) fn promised_ms(&self) -> i64 {
+        let sorted_ms = self
+            .sorter
+            .as_ref()
+            .map_or(-1, |sorter| sorter.watermark().saturating_sub(1));
+        self.complete.reached.max(sorted_ms.min(self.until).min(self.wall_ms))
     }
 
     /// Notes whether the partition is active. Returns whether only newer end offsets can show that it is idle.
@@ -266,11 +283,21 @@ impl Source {
         clock <= self.wall_ms.saturating_add(MAX_SKEW_MS)
     }
 
-    /// The promise also covers the time that it names, so a record that is the first with that time is late too.
+    /// The promise also covers the time that it names. A record with that time is late if it is the first, or if a record
+    /// that should follow it may have been processed.
     #[inline]
     fn is_late(&self, timestamp: i64, time: i64, slack_ms: i64) -> bool {
-        (0..=time).contains(&timestamp)
-            && time.saturating_add(slack_ms) - i64::from(time > self.time) < self.complete.reached
+        let is_overtaken = || {
+            if timestamp < time {
+                self.is_sorted
+            } else {
+                self.precedes_ties
+            }
+        };
+        let tolerated_ms = time.saturating_add(slack_ms);
+        tolerated_ms <= self.complete.reached
+            && (0..=time).contains(&timestamp)
+            && (tolerated_ms < self.complete.reached || time > self.time || is_overtaken())
     }
 
     /// Returns the partition's time after a record with this timestamp.
