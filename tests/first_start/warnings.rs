@@ -16,6 +16,27 @@ fn lines_with(text: &str) -> Vec<String> {
 }
 
 #[test]
+fn an_output_key_that_several_keys_share_gets_a_warning() {
+    if rerun_in_child_process("warnings::an_output_key_that_several_keys_share_gets_a_warning", 1) {
+        return;
+    }
+    log::start_capture();
+    let formats: [fn(&Windowed<i64>) -> i64; 2] = [|w| w.key, |w| w.window.start];
+    for (warnings, format) in formats.into_iter().enumerate() {
+        let builder = StreamsBuilder::exact();
+        let keys = builder.stream::<i64, i64>("in").group_by_key();
+        let counts = keys.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(0))).count();
+        counts.to_stream().to_keyed_by("out", format);
+        let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+        for key in [1i64, 1, 2] {
+            driver.pipe_at("in", key, 0i64, 1_000).unwrap();
+        }
+        driver.close().unwrap();
+        assert_eq!(lines_with("to_keyed_by").len(), warnings);
+    }
+}
+
+#[test]
 fn replay_logs_a_warning_of_many_tasks_once() {
     if rerun_in_child_process("warnings::replay_logs_a_warning_of_many_tasks_once", 1) {
         return;

@@ -9,6 +9,7 @@ mod map;
 mod map_values;
 mod select_key;
 mod to;
+mod to_keyed_by;
 mod to_stream;
 
 mod asynchronous;

@@ -29,7 +29,7 @@ pub(crate) enum Output {
     Results,
     /// Any number of records for each record, all with its key.
     Copies,
-    /// A record for each update of a table, unchanged.
+    /// A record for each update of a table, with its value.
     Stream,
     /// A table update for each record. No source topic can restore that table.
     Table,
@@ -276,6 +276,8 @@ operators! {
     sink(h: History):                  Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      h,      Passes;
     dynamic_sink(h: History):          Results, Other,   Observed, Any,   Warn,      Unchanged, Rows,      h,      Passes;
     to_stream():                       Stream,  Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
+    // A cache forwards in the order of the last updates, so each output key keeps its last value.
+    format_key():                      Stream,  Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
     source_table():                    Results, Other,   Last,     Key,   Warn,      Unchanged, Rows,      Takes,  Passes;
     to_table():                        Table,   Other,   Last,     Key,   Warn,      Unchanged, Rows,      Takes,  Passes;
     aggregate():                       Results, Other,   Every,    Any,   Warn,      Unchanged, Rows,      Takes,  Passes;

@@ -34,3 +34,4 @@ mod sorting;
 mod unchanged_values;
 mod values;
 mod waits;
+mod window_keys;

@@ -140,6 +140,12 @@ fn write_output(plan: &Plan, last: &BuiltNode, origin: i64) {
             .to_stream()
             .map_values(|value| value.unwrap_or(DELETED))
             .to(plan.produced()),
+        BuiltNode::Windowed(table) if plan.table_to_topic && plan.exact.is_some() => table
+            .to_stream()
+            .map_values(|value| value.unwrap_or(DELETED))
+            .to_keyed_by(plan.produced().partitioner(partition_by_key_id), move |key| {
+                key.relative(origin).code()
+            }),
         BuiltNode::Windowed(table) => table
             .to_stream()
             .map(move |key, value| (key.relative(origin).code(), value.unwrap_or(DELETED)))
