@@ -21,15 +21,15 @@ fn an_output_key_that_several_keys_share_gets_a_warning() {
         return;
     }
     log::start_capture();
-    let formats: [fn(&Windowed<i64>) -> i64; 2] = [|w| w.key, |w| w.window.start];
+    let formats: [fn(&Windowed<i64>) -> i64; 3] = [|w| w.key + w.window.start, |w| w.key, |w| w.window.start];
     for (warnings, format) in formats.into_iter().enumerate() {
         let builder = StreamsBuilder::exact();
         let keys = builder.stream::<i64, i64>("in").group_by_key();
         let counts = keys.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(0))).count();
         counts.to_stream().to_keyed_by("out", format);
         let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
-        for key in [1i64, 1, 2] {
-            driver.pipe_at("in", key, 0i64, 1_000).unwrap();
+        for (key, time) in [(1i64, 0), (1, 0), (2, 0), (2, 60_000)] {
+            driver.pipe_at("in", key, 0i64, time).unwrap();
         }
         driver.close().unwrap();
         assert_eq!(lines_with("to_keyed_by").len(), warnings);
@@ -120,6 +120,23 @@ async fn failed_start_is_reported_once_with_one_remedy() {
     let error = format!("{:?}", app.start(support::word_count()).await.unwrap_err());
     let remedies = error.matches("GroupProtocol::Classic").count();
     assert_eq!((remedies, lines_with("ERROR millstream")), (1, Vec::new()), "{error}");
+}
+
+#[tokio::test]
+async fn a_short_retention_beside_a_sorted_source_gets_a_warning() {
+    if rerun_in_child_process("warnings::a_short_retention_beside_a_sorted_source_gets_a_warning", 1) {
+        return;
+    }
+    log::start_capture();
+    let (env, builder) = (
+        support::site::TestEnv::new(&["in", "rows", "out"], 1),
+        StreamsBuilder::exact(),
+    );
+    support::set_topic_config(&env.cluster, "in", "retention.ms", "60000");
+    let rows = builder.table(Consumed::<i64, i64>::from("rows").sort_within(hours(1)));
+    builder.stream::<i64, i64>("in").join(&rows, |_, row| *row).to("out");
+    env.run(builder.build().unwrap()).await.unwrap();
+    assert_eq!(lines_with("in: with retention.ms=60000").len(), 1);
 }
 
 #[derive(Clone)]

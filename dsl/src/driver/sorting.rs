@@ -32,6 +32,8 @@ pub(super) struct Sorting {
     sources: Vec<Source>,
     /// By time, source rank and offset.
     held: BTreeMap<(i64, Option<usize>, i64), Held>,
+    /// The highest time and rank that have left `held`.
+    released: (i64, Option<usize>),
     /// The number of records that came too late to be sorted.
     pub(super) late_records: u64,
 }
@@ -51,6 +53,7 @@ impl Sorting {
         (!plan.sort_bounds.is_empty()).then(|| Self {
             sources: graph.sources().iter().map(source).collect(),
             held: BTreeMap::new(),
+            released: (-1, None),
             late_records: 0,
         })
     }
@@ -64,7 +67,9 @@ impl Sorting {
         let source = &mut self.sources[index.0 as usize];
         (source.newest_ms, source.active_ms) = (source.newest_ms.max(timestamp), wall_ms);
         source.complete_ms = source.complete_ms.max(source.newest_ms.saturating_sub(source.bound_ms));
-        self.late_records += u64::from(source.is_sorted && (0..source.complete_ms).contains(&timestamp));
+        let has_lost_tie = source.bound_ms > 0 && timestamp == self.released.0 && source.rank < self.released.1;
+        self.late_records +=
+            u64::from(source.is_sorted && timestamp >= 0 && (timestamp < source.complete_ms || has_lost_tie));
         let position = (timestamp.max(source.complete_ms), source.rank, record.offset);
         self.held.insert(position, (index, record, timestamp));
     }
@@ -92,6 +97,9 @@ impl Sorting {
             let is_open = source.rank < rank && source.complete_ms == source.newest_ms.saturating_sub(source.bound_ms);
             source.bound_ms == 0 || time < source.complete_ms || (time == source.complete_ms && !is_open)
         };
-        (time < 0 || self.sources.iter().all(is_past)).then(|| (time, first.remove()))
+        (time < 0 || self.sources.iter().all(is_past)).then(|| {
+            self.released = self.released.max((time, rank));
+            (time, first.remove())
+        })
     }
 }

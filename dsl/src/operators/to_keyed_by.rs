@@ -8,14 +8,14 @@ use crate::{
     window::Windowed,
 };
 
-const SHARED_KEY_WARNING: &str = "to_keyed_by has given the windows of different keys one output key, whose records can now \
-    arrive in any order; include the key in the output key, or use select_key and to";
+const SHARED_KEY_WARNING: &str = "to_keyed_by has given different windows or keys one output key, whose records can now \
+    arrive in any order; include the key and the window in the output key, or use select_key and to";
 
 struct FormatKey<F, K, K2, V> {
     name: Arc<str>,
     function: Arc<F>,
-    /// The key and the output key of the last record. They reveal a function that ignores the key.
-    previous: Cell<Option<(K, K2)>>,
+    /// The key and the output key of the last record. They reveal a function that ignores a part of the key.
+    previous: Cell<Option<(Windowed<K>, K2)>>,
     children: Children<K2, V>,
 }
 
@@ -30,21 +30,21 @@ where
             Ok(key) => key,
             Err(error) => return cx.processing_failed(error, record.timestamp, record.headers),
         };
-        if (self.previous.take()).is_some_and(|(key, output)| output == output_key && key != record.key.key) {
+        if (self.previous.take()).is_some_and(|(key, output)| output == output_key && key != *record.key) {
             repeats::warn(SHARED_KEY_WARNING, format!("operator {}", self.name));
         }
         let forwarded = self.children.forward(cx, record.with_key(&output_key));
-        self.previous.set(Some((record.key.key.clone(), output_key)));
+        self.previous.set(Some((record.key.clone(), output_key)));
         forwarded
     }
 }
 
 impl<K: Clone + PartialEq + 'static, V: 'static> KStream<Windowed<K>, V> {
-    /// Writes window results to a topic, each with the key that `key` returns, such as a text or the key without its window.
+    /// Writes window results to a topic, each with the key that `key` returns, such as a text or a struct.
     ///
     /// Unlike [`select_key`](Self::select_key) and [`to`](Self::to), it needs no repartition in an exact topology, and the
-    /// table keeps its record cache. In return, **different keys must get different output keys**, or several tasks write
-    /// one output key in any order. A task warns if two of its records in a row show that.
+    /// table keeps its record cache. In return, **each window of each key must get an output key of its own**, as from a serde.
+    /// Otherwise the order of an output key's records is undefined, and a task warns if two of them follow each other.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -276,7 +276,7 @@ operators! {
     sink(h: History):                  Results, Other,   Last,     Any,   Warn,      Unchanged, Rows,      h,      Passes;
     dynamic_sink(h: History):          Results, Other,   Observed, Any,   Warn,      Unchanged, Rows,      h,      Passes;
     to_stream():                       Stream,  Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
-    // A cache forwards in the order of the last updates, so each output key keeps its last value.
+    // Each key gets an output key of its own.
     format_key():                      Stream,  Other,   Last,     Any,   Warn,      Unchanged, Rows,      Takes,  Passes;
     source_table():                    Results, Other,   Last,     Key,   Warn,      Unchanged, Rows,      Takes,  Passes;
     to_table():                        Table,   Other,   Last,     Key,   Warn,      Unchanged, Rows,      Takes,  Passes;

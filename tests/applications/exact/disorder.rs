@@ -300,11 +300,8 @@ async fn records_beyond_the_bound_count_everywhere_and_the_advice_covers_them() 
         let advised = lines.iter().filter(|line| line.contains("sort_within(millis(6000))"));
         assert_eq!(advised.count(), if count > 0 { 2 } else { 0 }, "{lines:#?}");
     }
-    let copy = exact(|b| sorted(b, 2_000).to("out"));
     let with_grace = exact(|b| counts(&sorted(b, 2_000), 4_000, EmitStrategy::OnWindowClose).to("out"));
-    for unaffected in [copy, with_grace] {
-        assert_eq!(beyond_bound(unaffected, &times).await, ([2; 3], Vec::new()));
-    }
+    assert_eq!(beyond_bound(with_grace, &times).await, ([2; 3], Vec::new()));
 }
 
 #[test]

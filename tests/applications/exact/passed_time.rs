@@ -18,14 +18,17 @@ fn source(topic: &str, bound_s: Option<u64>) -> Consumed<String, i64> {
     bound_s.map_or(topic.into(), |s| Consumed::from(topic).sort_within(seconds(s)))
 }
 
-async fn start_join(env: &TestEnv, table_bound_s: Option<u64>) -> KafkaStreams {
-    let topology = exact(|b| {
-        let rows = b.table(source("rows", table_bound_s));
+fn join(table_bound_s: Option<u64>) -> Topology {
+    exact(|b| {
+        let rows = b.table(source("rows", table_bound_s).max_ahead(days(1)));
         (b.stream(source("in", None))
             .left_join(&rows, |_, row| row.copied().unwrap_or(-1)))
         .to("out");
-    });
-    env.start(app(env, "join"), topology).await
+    })
+}
+
+async fn start_join(env: &TestEnv, table_bound_s: Option<u64>) -> KafkaStreams {
+    env.start(app(env, "join"), join(table_bound_s)).await
 }
 
 async fn until_results(env: &TestEnv, count: usize) {
@@ -67,10 +70,36 @@ async fn a_late_row_counts_although_its_partition_has_had_that_timestamp() {
     }
 }
 
+#[test]
+fn the_driver_counts_such_a_row_too() {
+    let driver = TopologyTestDriver::new(&join(Some(1))).unwrap();
+    let pipe = |topic| driver.pipe_at(topic, "key".to_owned(), 1_i64, 5_000).unwrap();
+    pipe("rows");
+    pipe("in");
+    driver.advance_wall_clock(seconds(9)).unwrap();
+    pipe("rows");
+    assert_eq!(driver.out_of_order_records(), 1);
+}
+
+#[tokio::test]
+async fn a_late_tie_does_not_count_if_no_result_depends_on_its_order() {
+    let (env, time) = (environment(1), ago(DAY));
+    let topology = exact(|b| {
+        let both = b.stream(source("rows", None)).merge(&b.stream(source("in", None)));
+        both.group_by_key().count().updates().to("out");
+    });
+    env.write("rows", [("key", 0, time)]);
+    env.write("in", [("key", 0, time)]);
+    let app = env.start(app(&env, "count"), topology).await;
+    until_results(&env, 2).await;
+    env.write("rows", [("key", 0, time)]);
+    assert_eq!(counted(&env, app).await, 0);
+}
+
 #[tokio::test]
 async fn a_record_counts_after_finish_has_passed_a_fast_clock() {
     let (env, now) = (environment(1), now_ms());
-    env.write("rows", [("key", 1, now + 50_000)]);
+    env.write("rows", [("key", 1, now + HOUR)]);
     env.write("in", [("key", 0, now)]);
     assert_eq!(counted(&env, start_join(&env, None).await).await, 0);
     env.write("in", [("key", 0, now + 1)]);

@@ -235,3 +235,23 @@ fn stream_time_is_the_clock_of_all_partitions() {
         [Some(900); 9]
     );
 }
+
+#[test]
+fn a_timer_that_another_postpones_still_fires() {
+    let topology = exact(|b| {
+        let orders = input(b).process_keyed("orders", |_: &mut i64, event, out| match event {
+            KeyedEvent::Record(_) => {
+                out.timer_in("remind", seconds(1));
+                out.timer_in("cancel", seconds(2));
+            }
+            KeyedEvent::Timer("remind") => out.timer_in("cancel", seconds(5)),
+            KeyedEvent::Timer(_) => out.emit(1_i64),
+        });
+        orders.to("out");
+    });
+    let (rows, expected) = ([("ann", 0, 0)], [("ann".to_owned(), 1, 6_000)]);
+    let driver = driver_with(&topology, &rows);
+    driver.finish_with_timers().unwrap();
+    assert_eq!(sorted_output(&driver), expected);
+    assert_eq!(replayed(Replay::new(&topology).fire_timers(true), &rows), expected);
+}

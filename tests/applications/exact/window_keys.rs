@@ -25,15 +25,12 @@ fn last_values(output: Output) -> Vec<(String, Option<String>)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_keeps_its_cache_and_each_output_key_its_last_value() {
-    let formats: [fn(&Windowed<String>) -> String; 2] = [ToString::to_string, |window| window.key.clone()];
-    for format in formats {
-        let selected = exact(|b| windows(b).select_key(move |key, _| format(key)).to("out"));
-        let topology = exact(|b| windows(b).to_keyed_by("out", format));
-        assert_eq!((internal_topics(&selected), internal_topics(&topology)), (1, 0));
-        assert!(topology.subtopologies()[0].stores[0].spec.caching);
-        let output = on_cluster(&topology, &clicks(), "out").await;
-        assert_eq!(last_values(output), last_values(on_driver(&selected, &clicks())));
-    }
+    let selected = exact(|b| windows(b).select_key(|key, _| key.to_string()).to("out"));
+    let topology = exact(|b| windows(b).to_keyed_by("out", ToString::to_string));
+    assert_eq!((internal_topics(&selected), internal_topics(&topology)), (1, 0));
+    assert!(topology.subtopologies()[0].stores[0].spec.caching);
+    let output = on_cluster(&topology, &clicks(), "out").await;
+    assert_eq!(last_values(output), last_values(on_driver(&selected, &clicks())));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -134,13 +134,15 @@ impl TaskGraph {
 
     /// Notes that the next record of a source is already counted as out of order, so that it does not count twice.
     pub fn note_late(&self, source: SourceIndex, timestamp: i64) {
-        if let Some(disorder) = self
-            .entries
-            .get(source.0 as usize)
-            .and_then(|entry| entry.disorder.as_ref())
-        {
+        if let Some(disorder) = self.disorder_of(source) {
             disorder.late_ms.set(timestamp);
         }
+    }
+
+    /// Whether any change in the order of a source's records can change a result.
+    pub fn depends_on_order(&self, source: SourceIndex) -> bool {
+        self.disorder_of(source)
+            .is_some_and(|disorder| disorder.need.tolerance_ms == 0)
     }
 
     /// Whether [`note_sorted_until`](Self::note_sorted_until) has an effect.
@@ -149,8 +151,12 @@ impl TaskGraph {
     }
 
     fn sorted_disorder(&self, source: SourceIndex) -> Option<&Disorder> {
-        let disorder = self.entries.get(source.0 as usize)?.disorder.as_ref();
-        disorder.filter(|disorder| disorder.need.sorted_within_ms.is_some())
+        self.disorder_of(source)
+            .filter(|disorder| disorder.need.sorted_within_ms.is_some())
+    }
+
+    fn disorder_of(&self, source: SourceIndex) -> Option<&Disorder> {
+        self.entries.get(source.0 as usize)?.disorder.as_ref()
     }
 }
 

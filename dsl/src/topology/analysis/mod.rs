@@ -187,10 +187,17 @@ impl Topology {
         self.inner.stores.iter().any(StoreBuilder::has_deadlines)
     }
 
-    /// Returns how often time must advance after the input has ended, until every operator has fired its timers.
+    /// Returns how often time may have to advance after the input has ended, until every operator has fired its timers.
     pub fn timer_passes(&self) -> usize {
+        /// A timer that postpones another needs one more pass. In a cycle, further passes would fire new timers instead.
+        const POSTPONEMENTS: usize = 1_000;
+        let (time, parts) = (&self.inner.analysis.time, self.subtopologies());
+        let is_read = |topic| parts.iter().any(|part| part.sources.contains(topic));
+        let mut outputs = parts.iter().flat_map(|part| &part.sinks);
+        let may_cycle = outputs.any(|topic| matches!(topic, super::TopicRef::External(_)) && is_read(topic));
         match self.inner.stores.iter().any(|store| store.timer_keys.is_some()) {
-            true => self.inner.analysis.time.due_work_nodes.len(),
+            true if may_cycle => time.due_work_nodes.len(),
+            true => time.due_work_nodes.len() + POSTPONEMENTS,
             false => 0,
         }
     }

@@ -1,6 +1,10 @@
 //! Finds the clocks that can be ahead of their records.
 use super::Plan;
-use crate::topology::{Hazard, Risk, TopicKind, node::reachable_from, operator::Time};
+use crate::topology::{
+    Hazard, Risk, TopicKind,
+    node::{operator_parts, reachable_from},
+    operator::Time,
+};
 
 pub(super) fn slack(plan: &Plan<'_>) -> Option<Hazard> {
     let text = "slack lets records pass out of order, so results depend on processing speed";
@@ -40,14 +44,23 @@ pub(super) fn undeclared_hold(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
     if !plan.writer.event_time.ordered || !matches!(plan.nodes[index].operator.time, Time::Hold(None)) {
         return None;
     }
-    let target = *reachable_from(plan.nodes, index)
-        .intersection(&plan.time.due_work_nodes)
-        .next()?;
+    let (reached, has_due_work) = (reachable_from(plan.nodes, index), |n: &usize| {
+        plan.time.due_work_nodes.contains(n)
+    });
+    let direct = reached.iter().copied().find(has_due_work);
+    // The due work of a cogroup belongs to its first part. Released programs reach the others, so those must still build.
+    let mut parts = reached.iter().flat_map(|n| operator_parts(plan.nodes, *n));
+    let target = direct.or_else(|| parts.find(has_due_work))?;
     let [processor, target] = [index, target].map(|n| plan.writer.name_with_location(n));
     let text = format!(
         "{processor} may forward records with earlier timestamps, so {target} follows only the records of its own partition and its \
          results can differ on a backlog; declare how old they can be with Processing::hold, which is \
          .hold(seconds(0)) if the processor keeps the timestamps"
     );
-    Some(Hazard::new(&plan.nodes[index].name, text))
+    let hazard = if direct.is_some() {
+        Hazard::new
+    } else {
+        Hazard::tolerated
+    };
+    Some(hazard(&plan.nodes[index].name, text))
 }

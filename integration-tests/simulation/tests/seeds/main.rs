@@ -380,6 +380,18 @@ fn a_sorted_partition_stays_active_at_its_bound_and_after_a_restart() {
 }
 
 #[test]
+fn an_undeclared_hold_before_any_part_of_a_cogroup_with_a_ttl_is_reported() {
+    for seed in [4_269_197_512_336, 4_269_197_512_477] {
+        let tally = run_without_failure(seed..seed + 1);
+        assert!(
+            tally.happened.contains_key("edit: declare the hold"),
+            "{:?}",
+            tally.happened
+        );
+    }
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }

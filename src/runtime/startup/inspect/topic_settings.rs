@@ -59,9 +59,10 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
     Ok(found)
 }
 
-/// A record can wait for the bound in event time, and then as long again for its partition to be idle.
+/// A record can wait for the bound in event time, and then as long again for its partition to be idle. The other sources
+/// wait with it. They only get a warning, because they may never meet the sorted one.
 fn with_short_retention(admin: &mut dyn Admin, topology: &Topology) -> Vec<String> {
-    let check = |(topic, bound): (&Arc<str>, &Duration)| {
+    let mut check = |topic: &Arc<str>, bound: &Duration| {
         // A missing topic has its own error, and the application needs no ACL for this check.
         let mut setting = |name| {
             admin
@@ -90,7 +91,16 @@ fn with_short_retention(admin: &mut dyn Admin, topology: &Topology) -> Vec<Strin
             )
         })
     };
-    topology.order_plan().sort_bounds.iter().filter_map(check).collect()
+    let plan = topology.order_plan();
+    let problems = Vec::from_iter(plan.sort_bounds.iter().filter_map(|(topic, bound)| check(topic, bound)));
+    if let Some(longest) = plan.sort_bounds.values().max() {
+        let others = (plan.sources.iter())
+            .filter(|topic| plan.lane_of(topic).is_some() && plan.sort_bound(topic) < Some(*longest));
+        for problem in others.filter_map(|topic| check(topic.name(), longest)) {
+            repeats::warn(&problem, "at start-up".to_owned());
+        }
+    }
+    problems
 }
 
 fn deleted_versions(admin: &mut dyn Admin, topics: &[String]) -> cluster::Result<Option<String>> {

@@ -147,7 +147,13 @@ impl Inputs {
             input.order = if matches!(topic, Some(TopicRef::Internal(_))) {
                 InputOrder::Merge(Box::new(recovery::open(input, logs, store.clone())))
             } else {
-                InputOrder::Source(Box::new(Source::open(input, (topic, topology), wall_ms, &store)))
+                InputOrder::Source(Box::new(Source::open(
+                    input,
+                    (topic, topology),
+                    (wall_ms, is_rewound),
+                    &ops.graph,
+                    &store,
+                )))
             };
         }
         self.order = Some(Box::new(TaskOrder {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     clock::millis,
-    dsl::engine::{TopicRef, Topology, mutants::is_injected},
+    dsl::engine::{TaskGraph, TopicRef, Topology, mutants::is_injected},
     task::input::Input,
 };
 
@@ -23,8 +23,6 @@ const YEAR_3000_MS: i64 = 32_503_680_000_000;
 const YEAR_2001_MS: i64 = 978_307_200_000;
 /// A clock that is further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal.
 const MAX_SKEW_MS: i64 = 1_000;
-/// `finish` passes the timestamps that the default `max_ahead` allows, so a promise this far ahead can be right.
-const MAX_PROMISE_AHEAD_MS: i64 = 60_000;
 /// A partition that delays results by this much, for as long, is reported.
 pub(super) const FAR_BEHIND_MS: i64 = 30_000;
 
@@ -46,7 +44,7 @@ pub(in crate::task::input) struct Source {
     pub(super) sorter: Option<Box<Sorter>>,
     /// Whether it has a sorter, also while that is taken out.
     is_sorted: bool,
-    /// Whether its records go before those of another source with the same timestamp.
+    /// Whether a result can depend on its records going before those of another source with the same timestamp.
     precedes_ties: bool,
     pub(super) activity: Activity,
     /// The time of the last buffered record.
@@ -120,7 +118,8 @@ impl Source {
     pub(super) fn open(
         input: &Input,
         (topic, topology): (Option<&TopicRef>, &Topology),
-        wall_ms: i64,
+        (wall_ms, is_rewound): (i64, bool),
+        graph: &TaskGraph,
         store: &Rc<dyn ChunkStore>,
     ) -> Self {
         let (plan, metadata) = (topology.order_plan(), input.metadata());
@@ -143,7 +142,9 @@ impl Source {
         source.commits_promise = topology.event_time().is_exact();
         // Other tasks have acted on this promise, so a record is late after a restart too.
         let promised_ms = metadata.version.complete_ms;
-        if promised_ms > 0 && source.commits_promise && promised_ms.saturating_sub(wall_ms) <= MAX_PROMISE_AHEAD_MS {
+        // `finish` passes future timestamps. With `close_when_idle`, a future promise can come from a wrong wall clock instead.
+        let may_be_ahead = !is_rewound && topology.event_time().idle_delay().is_none();
+        if promised_ms > 0 && source.commits_promise && (may_be_ahead || source.is_trusted(promised_ms)) {
             source.complete.reached = promised_ms;
         }
         // A history is sorted when it is loaded.
@@ -157,7 +158,9 @@ impl Source {
         };
         source.sorter = Sorter::open(input, bound_ms, time, store);
         source.is_sorted = source.sorter.is_some();
-        source.precedes_ties = source.commits_promise && rank + 1 < plan.sources.len();
+        source.precedes_ties = source.commits_promise
+            && graph.depends_on_order(input.source)
+            && (plan.sources.iter().skip(rank + 1)).any(|later| plan.lane_of(later).is_some());
         source
     }
 
