@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use millstream::dsl::topology::Risk;
 
 use super::super::draw::{has_cycle_between, is_scattered, subtopologies};
-use super::super::plan::{Identity, Op, Plan, SHARED};
+use super::super::plan::{Defined, Identity, Node, Op, Plan, SHARED};
 
 /// Returns the lane of each node. Lanes are numbered in the order of their first inputs.
 pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
@@ -28,9 +28,15 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
     let is_input = |n: usize| origins[n].contains(&n);
     let mut pairs = Vec::from_iter((0..count).flat_map(|b| (0..b).map(move |a| (a, b))));
     pairs.retain(|(a, b)| is_input(*a) && is_input(*b) && task[*a] == task[*b]);
-    // Inputs that meet in a store take precedence.
-    let stateful = || (0..count).filter(|n| has_store(plan.nodes[*n].op));
-    pairs.sort_by_key(|(a, b)| !stateful().any(|n| origins[n].contains(a) && origins[n].contains(b)));
+    // Inputs that meet in a store take precedence. Next, an input waits for the returning records that it meets.
+    let is_observed_join = |node: &Node| matches!(node.op, Op::ForeignKey { .. }) && node.defined == Defined::Sequence;
+    let returns = |n: usize| makes_round_trip(plan, n) || is_observed_join(&plan.nodes[n]);
+    pairs.sort_by_key(|(a, b)| {
+        let mut common = (0..count).filter(|n| origins[*n].contains(a) && origins[*n].contains(b));
+        let meet_in_store = common.clone().any(|n| has_store(plan.nodes[n].op));
+        let meet_on_return = (returns(*a) || returns(*b)) && common.next().is_some();
+        (!meet_in_store, !meet_in_store && !meet_on_return)
+    });
     let mut lanes = Vec::from_iter(0..count);
     for (a, b) in pairs {
         let (first, second) = (lanes[a].min(lanes[b]), lanes[a].max(lanes[b]));
@@ -91,7 +97,7 @@ pub(super) fn is_off_clock(plan: &Plan, source: usize) -> bool {
             .all(|other| other == source || !plan.upstream(n).contains(&other)),
     };
     let mut downstream = (source..plan.nodes.len()).filter(|n| plan.upstream(*n).contains(&source));
-    let is_plain = !plan.producers(source).is_repartitioned && plan.sort_bound_ms(source).is_none();
+    let is_plain = !plan.producers(source).is_repartitioned && !plan.is_ordered_by_sorting(source);
     is_plain && plan.accepts(Risk::OutputOrder) && downstream.all(is_alone)
 }
 

@@ -156,7 +156,13 @@ impl Plan {
         }
     }
 
-    pub(super) fn sort_bound_ms(&self, source: usize) -> Option<i64> {
+    /// Whether a source has a part in the clock because it is sorted, or because its scenario gives it a journal or a history.
+    pub(super) fn is_ordered_by_sorting(&self, source: usize) -> bool {
+        let orders_all = |sorting: &Sorting| sorting.scenario == Scenario::Promotions || self.warm_start.is_some();
+        self.sorting.as_ref().is_some_and(orders_all) || self.sort_bound_ms(source).is_some()
+    }
+
+    fn sort_bound_ms(&self, source: usize) -> Option<i64> {
         let (sorting, number) = (self.sorting.as_ref()?, self.source_number(source));
         let (bound_ms, other_ms) = (sorting.bounds_ms[number], sorting.other_bounds_ms[number]);
         (bound_ms > 0 || (other_ms > 0 && sorting.keeps_option)).then_some(bound_ms)
@@ -297,7 +303,7 @@ pub(super) fn run(
     follower: Option<&(Plan, Results)>,
     (adjust, keeps_trace): (Adjust<'_>, bool),
 ) -> Result<[(Run, u64); 2], String> {
-    let offline = offline::compare(plan, results)?;
+    let offline = offline::compare(plan)?;
     let warm = warm_started(plan).and_then(|plan| Some((model::run(&plan)?, plan)));
     let (results, plan) = warm.as_ref().map_or((results, plan), |(results, plan)| (results, plan));
     let run = |arrival| {

@@ -5,7 +5,7 @@ use millstream::prelude::*;
 use super::super::super::scenarios::pick;
 use super::super::case::BACKLOG_ORIGIN_MS as ORIGIN;
 use super::super::compare::{Written, difference, expected, sequences};
-use super::super::model::{self, Results};
+use super::super::model;
 use super::super::plan::{Defined, Op, Plan, partition};
 use super::super::{driver, replay};
 use super::Scenario;
@@ -24,7 +24,7 @@ pub(super) fn has_replay(plan: &Plan) -> bool {
 }
 
 /// Returns the number of compared results.
-pub(super) fn compare(plan: &Plan, results: &Results) -> Result<u64, String> {
+pub(super) fn compare(plan: &Plan) -> Result<u64, String> {
     let mut compared = 0;
     if let Some(sorting) = plan.sorting.as_ref().filter(|_| has_replay(plan)) {
         let (mut draw, input) = (sorting.random(&[5]), in_arrival_order(plan));
@@ -38,7 +38,7 @@ pub(super) fn compare(plan: &Plan, results: &Results) -> Result<u64, String> {
         let topics = topics
             .into_iter()
             .map(|rows| rows.into_iter().map(|(_, row)| row).collect());
-        compared += same(plan, topics.collect(), of_model(plan, results))
+        compared += same(plan, topics.collect(), of_model(plan)?)
             .map_err(|text| format!("a replay with {threads} threads and rounds of {round_rows} rows: {text}"))?;
     }
     if has_driver(plan) {
@@ -48,13 +48,10 @@ pub(super) fn compare(plan: &Plan, results: &Results) -> Result<u64, String> {
 }
 
 fn compare_driver(plan: &Plan) -> Result<u64, BoxError> {
-    let (input, results) = (
-        in_arrival_order(plan),
-        model::run_whole(plan).ok_or("the model has no results")?,
-    );
+    let input = in_arrival_order(plan);
     let last = ORIGIN + plan.input.last().map_or(0, |record| record.time);
     let advanced = driver::run_until(plan, &input, ORIGIN, |driver| driver.advance_stream_time(last))?;
-    let compared = same(plan, advanced, of_model(plan, &results))?;
+    let compared = same(plan, advanced, of_model(plan)?)?;
     // The model has no `finish`, so the same topology without bounds takes its place.
     let unsorted = plan.without_bounds();
     let sorted_input = Vec::from_iter(model::stamped_input(plan).into_iter().map(|(.., record)| record));
@@ -75,11 +72,15 @@ impl Plan {
     }
 }
 
-fn of_model(plan: &Plan, results: &Results) -> Vec<Written> {
+/// A replay and `advance_stream_time` move the clock to the last record of any source, as if each were sorted.
+fn of_model(plan: &Plan) -> Result<Vec<Written>, String> {
+    let mut all_sorted = plan.clone();
+    (all_sorted.sorting.iter_mut()).for_each(|sorting| sorting.other_bounds_ms.fill(1));
+    let results = model::run_whole(&all_sorted).ok_or("the model has no results")?;
     let outputs = plan.outputs().into_iter();
-    outputs
-        .map(|(node, topic, _)| expected(plan, results, node, &topic))
-        .collect()
+    Ok(outputs
+        .map(|(node, topic, _)| expected(plan, &results, node, &topic))
+        .collect())
 }
 
 /// Compares what is defined about each output topic.
