@@ -6,6 +6,7 @@ import statistics
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -42,7 +43,7 @@ class Usage:
 
 def measure(command: list[str]) -> Usage:
     start = time.monotonic()
-    _, status, usage = os.wait4(os.posix_spawn(command[0], command, os.environ), 0)
+    _, status, usage = os.wait4(os.posix_spawnp(command[0], command, os.environ), 0)
     if status != 0:
         sys.exit(f"{command[0]} failed")
     unit = 1 << 20 if sys.platform == "darwin" else 1 << 10
@@ -58,10 +59,10 @@ def sql(statements: str, **paths: Path) -> Usage:
     return measure([sys.executable, "-c", code, statements, str(spill), *pairs])
 
 
-def compare(source: Path, ours: Path, theirs: Path) -> int:
+def compare(source: Path, ours: Path, theirs: Path, tolerance: float = 1e-9) -> int:
     """Returns the number of rows, or exits if the outputs differ."""
     columns = duckdb.read_parquet(str(theirs)).columns
-    differs = " OR ".join(f"(abs(a.{name} - b.{name}) <= 1e-9 * abs(b.{name})) IS NOT TRUE" for name in columns)
+    differs = " OR ".join(f"(abs(a.{name} - b.{name}) <= {tolerance} * abs(b.{name})) IS NOT TRUE" for name in columns)
     result = ours.with_name("result.csv")
     sql(
         f"""COPY (SELECT count(*), (SELECT count(*) FROM read_parquet($input)), count(*) FILTER (({differs}) AND
@@ -93,6 +94,25 @@ def run(name: str, source: Path, program: str, runs: int, directory: Path) -> No
     print(f"| {name} | {rows:,} | {' | '.join(cells)} | {ratio:.2f} | {per_row:.2f} |", flush=True)
 
 
+def run_pairs(name: str, source: Path, programs: list[str], runs: int, directory: Path) -> None:
+    """Runs two builds at once on one core, so that a change in the machine's speed affects both."""
+    outputs = [directory / "millstream.parquet", directory / "other.parquet"]
+    pinned = ["taskset", "-c", str(min(os.sched_getaffinity(0)))]
+    pairs = []
+    for _ in range(runs):
+        source.read_bytes()
+        for output in outputs:
+            output.unlink(missing_ok=True)
+        commands = [[*pinned, program, str(source), str(output)] for program, output in zip(programs, outputs)]
+        with ThreadPoolExecutor(2) as pool:
+            pairs.append(list(pool.map(measure, commands)))
+    rows = compare(source, *outputs, tolerance=0)
+    ratios = [ours.cpu / other.cpu for ours, other in pairs]
+    ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+    costs = [f"{statistics.median(u.cpu for u in us) / rows * 1e6:.2f} µs, {max(u.mib for u in us):.0f} MiB" for us in zip(*pairs)]
+    print(f"| {name} | {rows:,} | {' | '.join(costs)} | {ratio} |", flush=True)
+
+
 def main() -> None:
     shapes = {"generated": (1, 1), "more-days": (10, 1), "more-cards": (1, 10)}
     parser = argparse.ArgumentParser(prog="cargo xtask bench replay", description=__doc__)
@@ -100,20 +120,31 @@ def main() -> None:
     parser.add_argument("--file", type=Path, help="also use this file, with the columns of the Handbook's data set")
     parser.add_argument("--inputs", nargs="*", choices=shapes, default=list(shapes), help="the generated inputs")
     parser.add_argument("--runs", type=int, default=3, help="the number of runs per input (default: 3)")
+    parser.add_argument("--against", type=os.path.abspath, help="compare with this copy of card_features instead of DuckDB (Linux)")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     print(f"DuckDB {duckdb.__version__}, {os.cpu_count()} cores, medians of {options.runs}\n")
-    print("| Input | Rows | Millstream | DuckDB | Ratio of wall times | Our µs per row |\n|---|---|---|---|---|---|")
+    if options.against:
+        print("| Input | Rows | Millstream, CPU per row | Other build | Paired CPU ratio (range) |\n|---|---|---|---|---|")
+    else:
+        print("| Input | Rows | Millstream | DuckDB | Ratio of wall times | Our µs per row |\n|---|---|---|---|---|---|")
+
+    def report(name: str, source: Path) -> None:
+        if options.against:
+            run_pairs(name, source, [options.program, options.against], options.runs, directory)
+        else:
+            run(name, source, options.program, options.runs, directory)
+
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         if options.file:
-            run(options.file.name, options.file, options.program, options.runs, directory)
+            report(options.file.name, options.file)
         for shape in options.inputs:
             days, cards = shapes[shape]
             source = directory / "input.parquet"
             sizes = dict(rows=ROWS * days * cards, days=DAYS * days, customers=CUSTOMERS * cards)
             sql(GENERATE.format(seed=options.seed, terminals=TERMINALS * cards, **sizes), output=source)
-            run(shape, source, options.program, options.runs, directory)
+            report(shape, source)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,11 @@
 use nexmark::event::Bid;
 use serde::{Deserialize, Serialize};
 
+/// The condition of the workload `filter`.
+pub fn is_high(bid: &Bid) -> bool {
+    bid.price >= 100_000
+}
+
 /// A bid without its channel and URL.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Price {

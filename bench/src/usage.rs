@@ -1,5 +1,5 @@
 //! Reads the CPU time, memory and disk space of a process.
-use std::{fs, os::unix::fs::MetadataExt, path::Path};
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
 use crate::BoxError;
 
@@ -15,6 +15,8 @@ pub struct Usage {
     pub jit_s: f64,
     /// Bytes written to disk, or NaN if the kernel has no I/O accounting.
     pub disk_bytes: f64,
+    /// Bytes read from disk rather than from the page cache, or NaN.
+    pub read_bytes: f64,
 }
 
 impl Usage {
@@ -31,6 +33,7 @@ impl Usage {
             cpu_s,
             jit_s,
             disk_bytes: field(pid, "io", "write_bytes:").unwrap_or(f64::NAN),
+            read_bytes: field(pid, "io", "read_bytes:").unwrap_or(f64::NAN),
         })
     }
 }
@@ -60,6 +63,15 @@ pub fn allocated_bytes(directory: &Path) -> u64 {
     entries
         .map(|entry| entry.metadata().map_or(0, |file| file.blocks() * 512) + allocated_bytes(&entry.path()))
         .sum()
+}
+
+/// Reads all files of a directory into the page cache, from which a host can drop idle ones within minutes.
+pub fn preload(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        preload(&entry.path());
+        // It may be a directory, or a file that a compaction has just deleted.
+        drop(fs::File::open(entry.path()).and_then(|mut file| io::copy(&mut file, &mut io::sink())));
+    }
 }
 
 fn field(pid: u32, file: &str, name: &str) -> Result<f64, BoxError> {

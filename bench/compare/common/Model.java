@@ -85,6 +85,7 @@ public final class Model {
 
     public static final class Offer {
         public long auction, price;
+        public String url;
     }
 
     public static final class Visit {
@@ -94,6 +95,7 @@ public final class Model {
             Offer offer = new Offer();
             offer.auction = bid.auction;
             offer.price = bid.price;
+            offer.url = bid.url;
             offers.add(offer);
             return this;
         }

@@ -13,6 +13,9 @@ use millstream::{
     prelude::*,
 };
 
+use millstream_bench::bids::{Price, is_high};
+use nexmark::event::Bid;
+
 use crate::{
     broker::{TIMEOUT, ThreadWaker},
     engine::Job,
@@ -24,9 +27,10 @@ const BATCH: usize = 1000;
 
 /// Replies to the commands listed in [`crate::engine`]. All input is processed when the `finish` command arrives.
 pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxError> {
-    let cluster = KafkaCluster::connect_with(job.client.into(), &job.bootstrap, &[])?;
+    let properties = [("compression.type".to_owned(), job.compression.clone())];
+    let cluster = KafkaCluster::connect_with(job.client.into(), &job.bootstrap, &properties)?;
     let config = ProducerConfig::new(&job.id, job.exactly_once.then_some(job.id.as_str()), TIMEOUT);
-    let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
+    let producer = (job.topology != "consume").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
     let mut producer = producer.transpose()?;
     if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
         poll_until_done(|| producer.poll_init_transactions())?;
@@ -93,10 +97,26 @@ fn checksum(job: &Job, cluster: &KafkaCluster) -> Result<u64, BoxError> {
     Ok(sum)
 }
 
+/// Writes the result for a value, and returns whether there is one.
+fn transform(is_json: bool, value: &[u8], out: &mut Vec<u8>) -> Result<bool, BoxError> {
+    let value = std::str::from_utf8(value)?;
+    out.clear();
+    if is_json {
+        let bid: Bid = serde_json::from_str(value)?;
+        if is_high(&bid) {
+            serde_json::to_writer(&mut *out, &Price::of(&bid))?;
+        }
+    } else if is_kept(value) {
+        *out = triple(value).into_bytes();
+    }
+    Ok(!out.is_empty())
+}
+
 fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Result<(), BoxError> {
     let topic = producer.topic(&job.output)?;
     let partitions = producer.partition_count(topic)?;
     let (mut offsets, mut committed) = (Vec::<OffsetToCommit>::new(), Instant::now());
+    let (is_json, mut value) = (job.topology == "filter", Vec::new());
     read(job, cluster, |partition, batch| {
         if job.exactly_once && !offsets.is_empty() && committed.elapsed() >= millis(job.commit_ms) {
             commit(job, producer, &std::mem::take(&mut offsets))?;
@@ -106,16 +126,14 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
             producer.begin_transaction()?;
         }
         for record in (0..batch.len()).map(|index| batch.get(index)) {
-            let value = std::str::from_utf8(record.value.unwrap_or_default())?;
-            if !is_kept(value) {
+            if !transform(is_json, record.value.unwrap_or_default(), &mut value)? {
                 continue;
             }
-            let value = triple(value);
             let record = ProducerRecord {
                 topic,
                 partition: millstream::partition_of(record.key.unwrap_or_default(), partitions),
                 key: record.key,
-                value: Some(value.as_bytes()),
+                value: Some(&value),
                 timestamp: Some(record.timestamp),
                 headers: None,
             };

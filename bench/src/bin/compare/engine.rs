@@ -32,6 +32,8 @@ pub(crate) enum Engine {
     /// The build of Millstream that `--against` names.
     #[value(skip)]
     OtherBuild,
+    /// A plain loop over Millstream's Kafka client, for the workload `filter`.
+    Bare,
     KafkaStreams,
     /// Kafka Streams with `enable.transactional.statestores`.
     KafkaStreamsTransactional,
@@ -43,7 +45,7 @@ pub(crate) enum Engine {
 
 impl Engine {
     pub(crate) fn is_java(self) -> bool {
-        !matches!(self, Self::Millstream | Self::OtherBuild)
+        !matches!(self, Self::Millstream | Self::OtherBuild | Self::Bare)
     }
 
     pub(crate) fn is_flink(self) -> bool {
@@ -56,6 +58,7 @@ impl fmt::Display for Engine {
         f.write_str(match self {
             Self::Millstream => "Millstream",
             Self::OtherBuild => "Other build",
+            Self::Bare => "Bare loop",
             Self::KafkaStreams => "Kafka Streams",
             Self::KafkaStreamsTransactional => "Kafka Streams (transactional stores)",
             Self::Flink => "Flink (RocksDB)",
@@ -96,10 +99,12 @@ pub(crate) struct Job {
     pub(crate) threads: u16,
     pub(crate) commit_ms: u64,
     pub(crate) exactly_once: bool,
-    /// Only Millstream has this and the next two settings.
+    /// Only Millstream has this and the next three settings.
     pub(crate) commit_when_idle: bool,
     pub(crate) client: Client,
     pub(crate) bare: bool,
+    #[serde(default)]
+    pub(crate) exact: bool,
     pub(crate) state_bytes: usize,
     pub(crate) cache_bytes: usize,
     /// Records per input partition that Kafka Streams may process before the measurement, to open its stores.
@@ -118,7 +123,7 @@ impl Process {
     pub(crate) fn start(engine: Engine, options: &Options) -> Result<Self, BoxError> {
         let launcher = &options.launcher;
         let (program, arguments): (PathBuf, &[&str]) = match engine {
-            Engine::Millstream => (std::env::current_exe()?, &[instance::ARGUMENT]),
+            Engine::Millstream | Engine::Bare => (std::env::current_exe()?, &[instance::ARGUMENT]),
             Engine::OtherBuild => (options.against.clone().ok_or("no other build")?, &[instance::ARGUMENT]),
             Engine::KafkaStreams => (launcher.into(), &["streams"]),
             Engine::KafkaStreamsTransactional => (launcher.into(), &["streams", "transactional"]),

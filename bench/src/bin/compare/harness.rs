@@ -246,7 +246,8 @@ impl<'a> Harness<'a> {
             commit_when_idle: options.commit_when_idle,
             exactly_once: !options.at_least_once,
             client: options.client,
-            bare: options.bare,
+            bare: options.bare || engine == Engine::Bare,
+            exact: options.exact && engine == Engine::Millstream,
             state_bytes: options.state_mib << 20,
             cache_bytes: options.cache_mib << 20,
             lead_in: if options.small_records {

@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use millstream_bench::{
     BoxError,
-    usage::{Usage, allocated_bytes, resident_mib},
+    usage::{Usage, allocated_bytes, preload, resident_mib},
 };
 
 use crate::{
@@ -124,11 +124,12 @@ impl Measurement<'_> {
         let (pid, timeout) = (self.process.id(), self.timeout);
         let mut group = self.broker.group(self.job)?;
         let bytes_before = self.broker.topic_bytes_of(self.job)?;
+        preload(&self.job.state_dir);
         self.partner.map(Partner::wait).transpose()?;
         let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
         self.process.call("resume", timeout)?;
         let mut lag = None;
-        let note = loop {
+        let mut note = loop {
             if lag != Some(0) {
                 // Flink and `bare` jobs have no group whose lag could be read. They stop at the end of their input.
                 lag = Some(if self.engine.is_flink() || self.job.bare {
@@ -155,6 +156,10 @@ impl Measurement<'_> {
         };
         let (seconds, after) = (start.elapsed().as_secs_f64(), Usage::of(pid)?);
         self.partner.map(Partner::wait).transpose()?;
+        let read_mb = (after.read_bytes - before.read_bytes) / 1e6;
+        if read_mb >= 1.0 {
+            note += &format!("; **read {read_mb:.0} MB from disk**");
+        }
         Ok(Sample {
             name,
             records: records as f64,

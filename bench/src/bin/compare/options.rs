@@ -60,6 +60,9 @@ pub(crate) struct Options {
     /// Commit interval. Flink's checkpoint interval is at least a second.
     #[arg(long, default_value_t = 100)]
     pub(crate) commit_ms: u64,
+    /// Builds Millstream's topologies with `exact()`, but not those of `--against`.
+    #[arg(long)]
+    pub(crate) exact: bool,
     /// Sets Millstream's `commit_when_idle`.
     #[arg(long)]
     pub(crate) commit_when_idle: bool,
@@ -190,6 +193,9 @@ impl fmt::Display for Options {
         }
         if let Some(mib) = self.memory_mib {
             write!(f, " Millstream divides {mib} MiB itself.")?;
+        }
+        if self.exact {
+            f.write_str(" Millstream uses exact().")?;
         }
         if self.commit_when_idle {
             f.write_str(" Millstream commits when idle.")?;

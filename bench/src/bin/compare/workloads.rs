@@ -263,6 +263,7 @@ impl Workload {
     pub(crate) fn runs_on(&self, engine: Engine) -> bool {
         match engine {
             Engine::Millstream | Engine::OtherBuild => true,
+            Engine::Bare => self.topology == "filter",
             Engine::KafkaStreams | Engine::KafkaStreamsTransactional => {
                 self.expected_results.is_none() && self.vary.is_none()
             }

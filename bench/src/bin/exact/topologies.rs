@@ -1,6 +1,6 @@
 //! The measured topologies. Only the builder or the sorting of the source differs between the two sides.
 use millstream::prelude::*;
-use millstream_bench::bids::{Price, Statistics};
+use millstream_bench::bids::{Price, Statistics, is_high};
 use nexmark::event::Bid;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -49,10 +49,7 @@ pub(crate) fn build(part: Part, mode: Mode, input: &str, output: &str) -> Result
     let bidder = |_: &i64, bid: &Bid| bid.bidder as i64;
     let add = |_: &i64, bid: &Bid, statistics: Statistics| statistics.with(bid);
     match part {
-        Part::Filter => bids
-            .filter(|_, bid| bid.price >= 100_000)
-            .map_values(Price::of)
-            .to(output),
+        Part::Filter => bids.filter(|_, bid| is_high(bid)).map_values(Price::of).to(output),
         Part::Aggregate => bids
             .group_by_key()
             .aggregate(Statistics::default, add)
@@ -63,7 +60,8 @@ pub(crate) fn build(part: Part, mode: Mode, input: &str, output: &str) -> Result
             let windows = bids
                 .group_by(bidder)
                 .windowed_by(TimeWindows::of(seconds(10)).grace(days(1)));
-            windows.aggregate(Statistics::default, add).to_stream().to(output);
+            let updates = windows.aggregate(Statistics::default, add).to_stream();
+            updates.to_keyed_by(output, ToString::to_string);
         }
         Part::Latency => bids.select_key(bidder).repartition().to(output),
     }

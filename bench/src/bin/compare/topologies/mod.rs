@@ -12,7 +12,7 @@ use crate::engine::Job;
 
 pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
     let app = App {
-        builder: if job.topology == "neighbours" {
+        builder: if job.exact || job.topology == "neighbours" {
             StreamsBuilder::exact()
         } else {
             StreamsBuilder::new()

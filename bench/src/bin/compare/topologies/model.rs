@@ -77,6 +77,7 @@ impl ExpandedBid {
 struct Offer {
     auction: usize,
     price: usize,
+    url: String,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -89,6 +90,7 @@ impl Visit {
         self.offers.push(Offer {
             auction: bid.auction,
             price: bid.price,
+            url: bid.url.clone(),
         });
         self
     }

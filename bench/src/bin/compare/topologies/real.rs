@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use millstream::prelude::*;
-use millstream_bench::bids::{Price, Statistics};
+use millstream_bench::bids::{Price, Statistics, is_high};
 use nexmark::event::{Auction, Bid, Person};
 
 use super::{
@@ -26,7 +26,7 @@ fn join_windows() -> JoinWindows {
     JoinWindows::of(minutes(1)).grace(GRACE)
 }
 
-fn window_key<V>(key: &Windowed<i64>, _: &V) -> String {
+fn window_key(key: &Windowed<i64>) -> String {
     format!("{}@{}-{}", key.key, key.window.start, key.window.end)
 }
 
@@ -89,8 +89,7 @@ pub(super) fn new_sellers(app: &App<'_>) {
         .reduce(Seller::merge)
         .to_stream()
         .filter(|_, seller| seller.as_ref().is_some_and(Seller::is_new_and_selling))
-        .select_key(window_key)
-        .to(app.output());
+        .to_keyed_by(app.output(), window_key);
 }
 
 pub(super) fn bids_per_session(app: &App<'_>) {
@@ -100,8 +99,7 @@ pub(super) fn bids_per_session(app: &App<'_>) {
         .windowed_by(session_windows())
         .count()
         .to_stream()
-        .select_key(window_key)
-        .to(app.output());
+        .to_keyed_by(app.output(), window_key);
 }
 
 pub(super) fn expanded_bids(app: &App<'_>) {
@@ -115,7 +113,7 @@ pub(super) fn expanded_bids(app: &App<'_>) {
 pub(super) fn filter(app: &App<'_>) {
     app.use_json::<Price>();
     app.stream::<Bid>(0)
-        .filter(|_, bid| bid.price >= 100_000)
+        .filter(|_, bid| is_high(bid))
         .map_values(Price::of)
         .to(app.output());
 }
@@ -127,8 +125,7 @@ pub(super) fn windows(app: &App<'_>, size: Duration) {
         .windowed_by(TimeWindows::of(size).grace(GRACE))
         .aggregate(Statistics::default, |_, bid, statistics| statistics.with(bid))
         .to_stream()
-        .select_key(window_key)
-        .to(app.output());
+        .to_keyed_by(app.output(), window_key);
 }
 
 pub(super) fn table(app: &App<'_>) {
@@ -159,6 +156,5 @@ pub(super) fn sessions(app: &App<'_>) {
         .windowed_by(session_windows())
         .aggregate(Visit::default, |_, bid, visit| visit.with(bid), |_, a, b| a.merge(b))
         .to_stream()
-        .select_key(window_key)
-        .to(app.output());
+        .to_keyed_by(app.output(), window_key);
 }
