@@ -6,7 +6,7 @@ use std::{cell::Cell, ops::ControlFlow, rc::Rc, sync::Arc, time::Duration};
 use super::{
     actor::{Actor, Machine, WakeFlag},
     external::External,
-    network::InstanceNetwork,
+    network::{InstanceNetwork, REQUEST_TIMEOUT_US},
     pace::SlowFunctions,
     simulator::{Plan, Version},
     world::{SharedWorld, lock},
@@ -404,6 +404,17 @@ impl Instance {
     pub(super) fn actor_name(&self, number: usize) -> String {
         let actor = self.machines().and_then(|machines| machines.actors.get(number));
         actor.map_or_else(|| self.index.to_string(), |actor| actor.name.clone())
+    }
+
+    /// Ends the delays that faults have caused. A step of the start-up adds up the timeouts of all its requests, but
+    /// only one of them can be in flight.
+    pub(super) fn unblock(&mut self, now_us: u64) {
+        match &mut self.lifecycle {
+            Lifecycle::Starting(starting) => {
+                starting.due_us = starting.due_us.clamp(now_us, now_us + REQUEST_TIMEOUT_US);
+            }
+            _ => (0..32).for_each(|number| self.keep_busy(number, now_us)),
+        }
     }
 
     pub(super) fn keep_busy(&mut self, number: usize, until_us: u64) {

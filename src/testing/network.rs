@@ -15,7 +15,7 @@ use crate::{
     mutants::{Mutant, is_injected},
 };
 
-const REQUEST_TIMEOUT_US: u64 = 3_000_000;
+pub(super) const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 /// The maximum delay of a request that arrives after its sender has timed out.
 const MAX_LATE_ARRIVAL_US: u64 = 20_000_000;
 

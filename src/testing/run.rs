@@ -320,9 +320,7 @@ impl<'a> Simulation<'a> {
             if instance.is_down() {
                 instance.start_at_us = now;
             }
-            for number in 0..32 {
-                instance.keep_busy(number, now);
-            }
+            instance.unblock(now);
         }
         now
     }

@@ -392,6 +392,12 @@ fn an_undeclared_hold_before_any_part_of_a_cogroup_with_a_ttl_is_reported() {
 }
 
 #[test]
+fn a_start_that_is_cut_off_continues_when_the_faults_end() {
+    let tally = run_without_failure(4_269_197_503_281..4_269_197_503_282);
+    assert!(tally.happened.contains_key("administration without answer"));
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }
