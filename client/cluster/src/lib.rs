@@ -946,6 +946,11 @@ pub trait Admin: Send {
             format!("this client cannot change the settings of topic {topic}"),
         ))
     }
+    /// Returns the topics for which the brokers report that the principal lacks `WRITE`. Default: none.
+    #[doc(hidden)]
+    fn unwritable_topics(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
     /// Returns the topics that have a partition with one replica, in a cluster of several brokers. Default: none.
     fn single_replicas(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {
         Ok(Vec::new())

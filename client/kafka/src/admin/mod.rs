@@ -35,7 +35,7 @@ use crate::{
         Shared,
         codes::warn_of_retry,
         errors::{malformed, retry},
-        metadata::topic_name,
+        metadata::{self, topic_name},
     },
     pool::{
         Pool,
@@ -157,6 +157,23 @@ async fn single_replicas(pool: &mut Pool, topics: &[String]) -> Result<Vec<Strin
         .filter(|topic| topic.partitions.iter().any(|p| p.replica_nodes.len() == 1));
     Ok(unreplicated
         .filter_map(|t| t.name.as_ref().map(|name| name.to_string()))
+        .collect())
+}
+
+async fn unwritable_topics(pool: &mut Pool, topics: &[String]) -> Result<Vec<String>> {
+    /// The bits of ACL operations.
+    const WRITE: i32 = 1 << 4;
+    const DESCRIBE: i32 = 1 << 8;
+    let request = metadata::request(topics.iter().map(String::as_str)).with_include_topic_authorized_operations(true);
+    let mut found = pool.request_metadata(request).await?.topics;
+    // A broker that describes a topic but omits `DESCRIBE` does not report operations.
+    found.retain(|topic| {
+        i32::from(topic.error_code) == TOPIC_AUTHORIZATION_FAILED
+            || topic.topic_authorized_operations & (WRITE | DESCRIBE) == DESCRIBE
+    });
+    Ok(found
+        .into_iter()
+        .filter_map(|topic| Some(topic.name?.to_string()))
         .collect())
 }
 
@@ -425,6 +442,12 @@ impl Admin for WireAdmin {
     fn single_replicas(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
             single_replicas(pool, topics).boxed()
+        })
+    }
+
+    fn unwritable_topics(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
+        self.run(timeout, topics.to_vec(), move |pool, topics| {
+            unwritable_topics(pool, topics).boxed()
         })
     }
 

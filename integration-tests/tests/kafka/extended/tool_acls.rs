@@ -231,6 +231,28 @@ impl Site {
         assert!(is_forbidden, "{user}: {line}: {outcome:?}\n{text}");
     }
 
+    fn unwritable_topics(&self, user: &str) -> Vec<String> {
+        let authority = self.security.authority();
+        let properties = [
+            ("security.protocol", "SASL_SSL"),
+            ("ssl.ca.location", text(&authority)),
+            ("sasl.mechanism", "PLAIN"),
+            ("sasl.username", user),
+            ("sasl.password", user),
+        ];
+        let cluster = KafkaCluster::connect(
+            self.security.bootstrap(),
+            &properties.map(|(name, value)| (name.into(), value.into())),
+        )
+        .unwrap();
+        let mut admin = millstream::cluster::Cluster::admin(&cluster, "test").unwrap();
+        let mut topics = admin
+            .unwritable_topics(&["failed", "orders", "totals"].map(String::from), TIMEOUT)
+            .unwrap();
+        topics.sort();
+        topics
+    }
+
     fn shows_lag_only_with_all_acls(&self) {
         self.works("monitor", "lag shop", "returns");
         self.works("monitor", "describe shop", "returns");
@@ -280,6 +302,7 @@ fn each_command_works_with_its_documented_acls_and_fails_without_one() {
     site.works("replayer", "dead-letters replay failed --yes", "written: ");
     site.is_forbidden("monitor", &write);
     site.works("writer", &write, "wrote 1 records");
+    assert_eq!(site.unwritable_topics("replayer"), ["failed", "totals"]);
 
     let live = site.up(KafkaStreams::builder("fraud-1").journal(days(1)), "scores");
     let follower = site.up(
