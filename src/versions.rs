@@ -86,7 +86,7 @@ impl Promotion {
     }
 
     /// Promotes the follower even if its state depends on older input than the journal had, if it lacks the rows of an
-    /// output table, or if [`InDoubt::Repeat`] cannot repeat async calls and `for_each`.
+    /// output table, or if [`InDoubt::Repeat`] cannot repeat some calls, such as a `for_each` of a type without a serde.
     pub fn accept_incomplete(mut self) -> Self {
         self.0.accepts_incomplete = true;
         self

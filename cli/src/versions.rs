@@ -180,7 +180,11 @@ fn verdicts(new: &Program, switch: &Switch) -> Vec<String> {
     }
     if switch.force.is_some() {
         lines.push(format!("work that {} has not finished is in doubt", switch.from));
-        let calls = paths.side_effects.join(", ");
+        let calls = match switch.force {
+            Some(InDoubt::Repeat) => &paths.unrepeatable,
+            _ => &paths.side_effects,
+        };
+        let calls = calls.join(", ");
         lines.extend((!calls.is_empty()).then(|| format!("for that work, the calls of {calls} may be lost")));
     }
     lines

@@ -10,7 +10,7 @@ use crate::{
         scan::{BlockingScan, Ranges},
         writer::SourceRecord,
     },
-    task::order::version::{Entry, EntryKind, journal_topic},
+    task::order::version::{Entry, EntryKind, TRAILER, journal_topic},
 };
 
 const CLIENT_ID: &str = "millstream-replay";
@@ -157,7 +157,11 @@ impl Input for JournalInput {
         };
         let mut row = Row::new(record.key, record.value, record.timestamp);
         (row.partition, row.clock, self.last) = (Some(record.partition), clock, (record.partition, offset));
-        for (name, value) in record.headers.iter().filter(|(name, _)| name != DEADLINE) {
+        for (name, value) in record
+            .headers
+            .iter()
+            .filter(|(name, _)| name != DEADLINE && name != TRAILER)
+        {
             row.headers.add(name, value.as_deref());
         }
         Ok(Some(row))

@@ -156,6 +156,9 @@ impl<'a> Sides<'a> {
         );
         let (outputs, since) = (&mut self.outputs, self.since);
         self.reader.read(&results, terminal, &mut |record| {
+            if record.value.and_then(Withheld::read_call).is_some() {
+                return Ok(());
+            }
             let Some(Withheld {
                 topic,
                 timestamp,

@@ -32,7 +32,7 @@ pub(super) fn is_bookkeeping(topic: &str, record: &RawRecord<'_>) -> bool {
     is_repartition(topic) && is_marker(record.value)
 }
 
-/// Returns the record that a journal or the results of a follower have a copy of, or `None` for a marker. The offset
+/// Returns the record that a journal or the results of a follower have a copy of, or `None` for a marker or a call. The offset
 /// stays that of the copy, and a result has its output topic. Any other record is returned without a topic.
 pub(super) fn original<'a>(topic: &str, stored: RawRecord<'a>) -> Option<RawRecord<'a>> {
     let stored = RawRecord { topic: None, ..stored };
@@ -41,6 +41,9 @@ pub(super) fn original<'a>(topic: &str, stored: RawRecord<'a>) -> Option<RawReco
             offset: stored.offset,
             ..entry.record
         });
+    }
+    if topic.ends_with(&results_topic("")) && stored.value.and_then(Withheld::read_call).is_some() {
+        return None;
     }
     let result = stored
         .value

@@ -56,6 +56,11 @@ pub trait Collector {
     /// Sets the stamp and the lane of the following output, for example before the result of an async call.
     #[doc(hidden)]
     fn set_stamp(&self, _stamp: (Stamp, usize)) {}
+    /// Keeps the input of a call that a follower skips. `None` records that it could not be serialized.
+    #[doc(hidden)]
+    fn withhold_call(&self, _operator: &str, _input: Option<&[u8]>) -> Result<(), CollectorError> {
+        Ok(())
+    }
 }
 
 /// Discards all records.

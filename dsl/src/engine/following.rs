@@ -5,7 +5,7 @@ use millstream_state::Headers;
 
 use super::{
     Around, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph,
-    WrappedRecord,
+    WrappedRecord, error::HandlerState,
 };
 use crate::serde::SerdeError;
 
@@ -34,6 +34,18 @@ pub enum Correction<V> {
 /// A correction of serialized records.
 pub type RawCorrector = Arc<dyn Fn(&RawRecord<'_>) -> Result<Correction<Option<Vec<u8>>>, SerdeError> + Send + Sync>;
 
+/// How a forced promotion makes a call that the follower has withheld.
+#[derive(Clone)]
+pub enum Repeat {
+    /// It adds the input to this store of an async operator.
+    Hold(Arc<str>),
+    Call(RawCall),
+}
+millstream_record::opaque_debug!(Repeat);
+
+/// Calls the function of a `for_each` with a withheld input, and returns whether that has succeeded.
+pub type RawCall = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
 #[derive(Default)]
 pub(crate) struct Following {
     pub(crate) is_silent: Cell<bool>,
@@ -46,12 +58,23 @@ pub(crate) struct Following {
 }
 
 impl TaskContext {
+    pub(crate) fn withhold_call(&self, operator: &Arc<str>, input: Option<&[u8]>) -> ProcessResult {
+        let withheld = self.collector().withhold_call(operator, input);
+        withheld.map_err(|error| {
+            let mut error = ProcessError::caused(ProcessErrorKind::Production, operator, error.into_parts().0);
+            // No handler may skip this, because nothing can be written.
+            error.handler_state = HandlerState::Handled;
+            error
+        })
+    }
+
     /// Names the current source record in its dead letter, if followers get that record from the journal.
     pub(super) fn mark_if_journaled(&self, letter: &Headers) {
         if let Some(topic) = self.topic()
             && self.effects.in_source_record.get()
             && self.following.admission.get() == Admission::Processed
         {
+            self.following.has_failed.set(true);
             let place = format!("{topic}:{}:{}", self.partition(), self.offset());
             letter.add(JOURNALED, Some(place.as_bytes()));
         }
@@ -79,10 +102,10 @@ pub struct Admitted {
     pub first_attempt_ms: Option<i64>,
 }
 
-/// Wraps an operator with a side effect.
-pub(crate) struct SkipWhileSilent;
+/// Wraps an operator with a side effect. A request whose call is withheld has no result, so it counts as dropped.
+pub(crate) struct WithholdsCalls;
 
-impl Around for SkipWhileSilent {
+impl Around for WithholdsCalls {
     fn around(
         &self,
         cx: &TaskContext,
@@ -90,7 +113,7 @@ impl Around for SkipWhileSilent {
         process: &mut dyn FnMut() -> ProcessResult,
     ) -> ProcessResult {
         match cx.following.is_silent.get() {
-            true => Ok(()),
+            true => cx.requests.without_counting(process),
             false => process(),
         }
     }

@@ -31,6 +31,8 @@ pub(crate) enum Mark {
     Manifest,
     /// Several per changelog whose retention is unknown: an offset, and until when a record below it is needed.
     Witness,
+    /// Present if a task that admits requests has begun at offsets that a reset has committed.
+    Reset,
 }
 
 impl Mark {
@@ -44,6 +46,7 @@ impl Mark {
         Self::InheritedPosition,
         Self::Manifest,
         Self::Witness,
+        Self::Reset,
     ];
 
     pub(crate) const fn prefix(self) -> &'static str {
@@ -57,6 +60,7 @@ impl Mark {
             Self::InheritedPosition => "#E",
             Self::Manifest => "#T",
             Self::Witness => "#W",
+            Self::Reset => "#Z",
         }
     }
 

@@ -11,10 +11,20 @@ use std::{
 
 use millstream_state::Headers;
 
-use super::{Around, ProcessError, ProcessErrorKind, ProcessResult, TaskContext, WrappedRecord};
+use super::{Around, ProcessError, ProcessErrorKind, ProcessResult, TaskContext, WrappedRecord, marks::Mark};
 
 /// Carries the reply address and reply store key from the source to `reply`. Null if no caller expects a reply.
 pub(crate) const TICKET: &str = "millstream.request";
+
+pub(crate) const REQUEST_ID: &str = "millstream.request-id";
+pub(crate) const CORRELATION_ID: &str = "kafka_correlationId";
+
+/// Returns the ID of a request, or `None` for an ordinary record, which expects no reply.
+pub(crate) fn request_id(headers: &Headers) -> Option<Rc<[u8]>> {
+    [REQUEST_ID, CORRELATION_ID]
+        .iter()
+        .find_map(|name| headers.last(name)?.value)
+}
 
 pub(crate) fn ticket_of(headers: &Headers) -> Option<Rc<[u8]>> {
     headers.last(TICKET)?.value
@@ -75,6 +85,11 @@ impl Requests {
         result.map(|()| progress)
     }
 
+    pub(super) fn without_counting(&self, process: impl FnOnce() -> ProcessResult) -> ProcessResult {
+        let copies = self.current.borrow().copies;
+        process().map(|()| self.current.borrow_mut().copies = copies)
+    }
+
     pub(super) fn note_failure(&self, error: &ProcessError) {
         self.current.borrow_mut().failure = Some((error.node.clone(), error.kind));
     }
@@ -90,6 +105,11 @@ impl TaskContext {
     /// Whether the task must commit its offset metadata even without input.
     pub fn starts_serving_requests(&self) -> bool {
         self.requests.is_first_run.get()
+    }
+
+    /// Notes that the requests before the task's first run have been served before.
+    pub fn note_reset(&self) {
+        self.marks.set(Mark::Reset, "", 1);
     }
 }
 

@@ -1,18 +1,51 @@
 //! The terminal `for_each` operator.
-use std::sync::Arc;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use crate::{
-    engine::{BoxError, ProcessResult, Receiver, Record, TaskContext},
+    engine::{BoxError, ProcessResult, Receiver, Record, TaskContext, following::Repeat},
+    serde::{
+        SharedSerde,
+        framing::{Reader, put_field},
+        read, write,
+    },
     stream::{Derived, KStream, Named},
     topology::Operator,
 };
 
-struct ForEach<F> {
+/// The format in which a follower keeps the input of a call: its key and its value, each as a field.
+struct InputFormat<K, V>(SharedSerde<K>, SharedSerde<V>);
+
+impl<K, V> InputFormat<K, V> {
+    fn encode(&self, key: &K, value: &V) -> Option<Vec<u8>> {
+        let (mut input, mut bytes) = (Vec::new(), Vec::new());
+        put_field(write(&*self.0, key, &mut bytes).ok()?.then_some(&bytes), &mut input);
+        put_field(write(&*self.1, value, &mut bytes).ok()?.then_some(&bytes), &mut input);
+        Some(input)
+    }
+
+    fn decode(&self, input: &[u8]) -> Option<(K, V)> {
+        let mut fields = Reader(input);
+        read(&*self.0, fields.field().ok()?)
+            .ok()
+            .zip(read(&*self.1, fields.field().ok()?).ok())
+    }
+}
+
+struct ForEach<K, V, F> {
     name: Arc<str>,
     function: Arc<F>,
+    format: Option<Arc<InputFormat<K, V>>>,
 }
-impl<K, V, F: Fn(&K, &V) -> Result<(), BoxError>> Receiver<K, V> for ForEach<F> {
+impl<K, V, F: Fn(&K, &V) -> Result<(), BoxError>> Receiver<K, V> for ForEach<K, V, F> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        if cx.following.is_silent.get() {
+            let Some(format) = &self.format else { return Ok(()) };
+            let input = cx.call(&self.name, || format.encode(record.key, record.value));
+            return cx.withhold_call(&self.name, input.unwrap_or_default().as_deref());
+        }
         match cx.try_call(&self.name, || (self.function)(record.key, record.value)) {
             Ok(()) => {
                 cx.effects.record_effect();
@@ -138,9 +171,31 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let nothing: Derived<(), ()> = Self::new_both();
         let name = self.next_name(&named.into(), "KSTREAM-FOREACH-");
+        let mut builder = self.builder.borrow_mut();
+        let serdes = builder
+            .serde_at_build(self.key_serde.as_ref())
+            .zip(builder.serde_at_build(self.value_serde.as_ref()));
+        let format = serdes.map(|(key, value)| Arc::new(InputFormat(key, value)));
+        if let (Some(format), function) = (format.clone(), function.clone()) {
+            let repeat = move |input: &[u8]| {
+                let call = || {
+                    format
+                        .decode(input)
+                        .is_some_and(|(key, value)| function(&key, &value).is_ok())
+                };
+                catch_unwind(AssertUnwindSafe(call)).unwrap_or(false)
+            };
+            builder
+                .history
+                .journal
+                .repeats
+                .insert(name.clone(), Repeat::Call(Arc::new(repeat)));
+        }
+        drop(builder);
         self.chain(Operator::for_each(), name, nothing, move |scope, _| ForEach {
             name: scope.name().clone(),
             function: function.clone(),
+            format: format.clone(),
         });
     }
 }

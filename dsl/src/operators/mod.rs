@@ -65,6 +65,8 @@ mod updated;
 pub(crate) mod window_aggregate;
 pub(crate) mod window_results;
 
+#[doc(hidden)]
+pub use asynchronous::held_row;
 pub use asynchronous::{AsyncProcessor, Call, CallId};
 pub(crate) use foreign_join::FOREIGN_KEY_HEADER;
 pub use keyed::{Keyed, KeyedContext, KeyedEvent};

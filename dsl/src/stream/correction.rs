@@ -8,12 +8,13 @@ use crate::{
     engine::{
         RawRecord,
         following::{Correction, first_attempt_time},
+        requests::request_id,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at, write_at},
     topology::Builder,
 };
 
-pub(super) type Corrector<K, V> = Arc<dyn Fn(&K, Option<&V>, i64) -> Correction<V> + Send + Sync>;
+pub(super) type Corrector<K, V> = Arc<dyn Fn(&K, Option<&V>, i64, &Headers) -> Correction<V> + Send + Sync>;
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Drops or replaces records while the application follows another version (`StreamsConfig::follow`). Its state
@@ -21,7 +22,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     ///
     /// `f` gets the key, the value and the Kafka timestamp. The value is `None` if it is a tombstone or unreadable. A
     /// record with an unreadable key is kept. A retry has the timestamp of its request's first attempt, unless the version
-    /// that was live read the requests with [`repartition`](Self::repartition).
+    /// that was live read the requests with [`repartition`](Self::repartition). In that case, use
+    /// [`correct_by_id`](Self::correct_by_id).
     ///
     /// ```
     /// use millstream_dsl::{prelude::*, stream::Correction};
@@ -37,7 +39,31 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     #[must_use]
     pub fn correct(mut self, f: impl Fn(&K, Option<&V>, i64) -> Correction<V> + Send + Sync + 'static) -> Self {
-        self.corrector = Some(Arc::new(f));
+        self.corrector = Some(Arc::new(move |key, value, time, headers| {
+            f(key, value, first_attempt_time(headers).unwrap_or(time))
+        }));
+        self
+    }
+
+    /// Like [`correct`](Self::correct), which it replaces, but `f` gets the request ID instead of the timestamp. All attempts of a
+    /// request have the same ID. It is `None` for a record that is not a request.
+    ///
+    /// ```
+    /// use millstream_dsl::{prelude::*, stream::Correction};
+    ///
+    /// let payments = Consumed::<String, i64>::topic("payments").correct_by_id(|_card, _cents, id| match id {
+    ///     Some(b"payment-17") => Correction::Drop,
+    ///     _ => Correction::Keep,
+    /// });
+    /// ```
+    #[must_use]
+    pub fn correct_by_id(
+        mut self,
+        f: impl Fn(&K, Option<&V>, Option<&[u8]>) -> Correction<V> + Send + Sync + 'static,
+    ) -> Self {
+        self.corrector = Some(Arc::new(move |key, value, _, headers| {
+            f(key, value, request_id(headers).as_deref())
+        }));
         self
     }
 
@@ -63,9 +89,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
                 let Some(key) = readable(&key, raw.key, &SerdeContext::key(&own, &headers))? else {
                     return Ok(Correction::Keep);
                 };
-                let time = first_attempt_time(&headers).unwrap_or(raw.timestamp);
                 let context = SerdeContext::value(&own, &headers);
-                Ok(match f(&key, readable(&value, raw.value, &context)?.as_ref(), time) {
+                let old = readable(&value, raw.value, &context)?;
+                Ok(match f(&key, old.as_ref(), raw.timestamp, &headers) {
                     Correction::Keep => Correction::Keep,
                     Correction::Drop => Correction::Drop,
                     Correction::Replace(new) => {

@@ -13,7 +13,7 @@ use crate::engine::{
     calls::AsyncOperators,
     disorder::Disorder,
     factory::{Hooks, ReachableStore},
-    following::SkipWhileSilent,
+    following::WithholdsCalls,
     graph::SourceEntry,
     history::SkipHistory,
 };
@@ -178,7 +178,7 @@ fn instantiate_operator(
         port = port.wrapped(&node.name, Rc::new(exit.clone()));
     }
     if topology.is_version() && node.has_side_effect() {
-        port = port.wrapped(&node.name, Rc::new(SkipWhileSilent));
+        port = port.wrapped(&node.name, Rc::new(WithholdsCalls));
     }
     if data.history.skipping.contains(&node.name) {
         port = port.wrapped(&node.name, Rc::new(SkipHistory));

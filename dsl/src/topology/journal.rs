@@ -9,7 +9,7 @@ use super::{
     node::{Node, is_internal, reachable_from, topic_readers},
     operator::History,
 };
-use crate::engine::following::RawCorrector;
+use crate::engine::following::{RawCorrector, Repeat};
 
 /// What the sources declare about their journals. Not a stable interface.
 #[doc(hidden)]
@@ -22,6 +22,8 @@ pub struct JournalSources {
     pub corrections: BTreeMap<Arc<str>, RawCorrector>,
     /// The stores of the request IDs and of the replies, for each topic of requests.
     pub request_stores: Vec<[Arc<str>; 2]>,
+    /// The operators whose input a follower keeps instead of making their calls.
+    pub repeats: BTreeMap<Arc<str>, Repeat>,
 }
 
 impl std::fmt::Debug for JournalSources {
@@ -120,6 +122,12 @@ impl Node {
 }
 
 impl TopologyData {
+    /// Whether a follower gets input for a side effect, but cannot keep it.
+    pub(super) fn is_unrepeatable(&self, node: &Node) -> bool {
+        let follows_call = |(call, other): (&Node, &Node)| call.name != node.name && other.name == node.name;
+        !self.history.journal.repeats.contains_key(&node.name) && !self.after_skipped_calls().any(follows_call)
+    }
+
     /// Returns pairs of a node that a follower leaves out and a node that therefore misses input.
     fn after_skipped_calls(&self) -> impl Iterator<Item = (&Node, &Node)> {
         let skipped = self.nodes.iter().enumerate().filter(|(_, node)| node.has_side_effect());

@@ -25,6 +25,10 @@ pub struct Paths {
     pub outputs: BTreeMap<String, OutputPaths>,
     /// The operators that a follower leaves out.
     pub side_effects: Vec<String>,
+    /// Those of them whose input has no serde.
+    pub unrepeatable: Vec<String>,
+    /// The source topics whose records wait to be sorted.
+    pub sorted: BTreeSet<String>,
     /// The source topics whose event time is not their Kafka timestamp.
     pub extracted_times: BTreeSet<String>,
     pub cut_over: Option<i64>,
@@ -102,10 +106,19 @@ impl Topology {
             ends.entry(name).or_default().insert(index);
         }
         let side_effects = data.nodes.iter().filter(|node| node.has_side_effect());
+        let unrepeatable = side_effects.clone().filter(|node| data.is_unrepeatable(node));
+        let order = self.order_plan();
         let extracted_times = data.history.journal.extracted_times.iter();
         Paths {
             stores: data.needs(None),
             outputs: BTreeMap::from_iter(ends.into_iter().map(|(name, ends)| (name, data.paths_to(&ends)))),
+            unrepeatable: unrepeatable.map(|node| node.name.to_string()).collect(),
+            sorted: order
+                .sort_bounds
+                .keys()
+                .chain(order.written_by.keys())
+                .map(ToString::to_string)
+                .collect(),
             side_effects: side_effects.map(|node| node.name.to_string()).collect(),
             extracted_times: extracted_times.map(ToString::to_string).collect(),
             cut_over: data.history.cut_over,

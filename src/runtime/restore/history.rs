@@ -8,7 +8,7 @@ use crate::{
     cluster::{self, Admin, ErrorClass, TopicPartition},
     dsl::engine::{OffsetReset, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
-    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient},
+    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, io::start_metadata},
     task::{CommittedInput, CommittedMetadata, order::HistoryPhase},
 };
 
@@ -123,7 +123,7 @@ impl HistoryInputs {
     pub(in crate::runtime) fn apply(&self, inputs: &mut [CommittedInput]) {
         for input in inputs {
             if let Some(first) = self.starts.get(&input.partition) {
-                let (offset, _) = input.committed.get_or_insert_default();
+                let (offset, _) = input.committed.get_or_insert_with(|| (0, start_metadata()));
                 *offset = (*offset).max(*first);
             }
         }

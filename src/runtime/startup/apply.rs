@@ -23,6 +23,7 @@ use crate::{
         io::{
             manifests::{ManifestWriter, UnrecordedManifest},
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},
+            start_metadata,
         },
         shared::topology::backup_group,
         topics::{self, Kind, Topic, rejects_settings},
@@ -186,7 +187,8 @@ fn commit_start_offset(session: &mut Session<'_>, topic: &str) -> AttemptResult 
     if session.has_offsets()? {
         return Ok(());
     }
-    match commit(session, group, &[OffsetToCommit::new(partition, range.start, "")]) {
+    let start = OffsetToCommit::new(partition, range.start, start_metadata());
+    match commit(session, group, &[start]) {
         // The group has members, so another instance has already committed an offset.
         Err(Failure::Retriable(error)) if error.kind() == ErrorKind::Migrated && session.config.group.is_classic() => {
             Ok(())

@@ -144,7 +144,18 @@ impl Topic {
     ) -> Self {
         let compacts = is_table && retention_ms < FOR_EVER;
         let name = journal_topic(owner, source);
-        Self::of_version(Kind::Journal, &name, config, compacts, retention_ms)
+        let mut topic = Self::of_version(Kind::Journal, &name, config, compacts, retention_ms);
+        let tombstones = (
+            "delete.retention.ms".to_owned(),
+            Self::tombstones_ms(retention_ms).to_string(),
+        );
+        topic.info.configs.extend(compacts.then_some(tombstones));
+        topic
+    }
+
+    /// Returns how long a journal must keep a tombstone. A stopped follower can resume until its offsets expire, by default a week.
+    pub(in crate::runtime) fn tombstones_ms(retention_ms: i64) -> i64 {
+        retention_ms.max(7 * DAY_MS)
     }
 
     /// With a retention, the rows expire like those of the output.

@@ -1,5 +1,5 @@
 //! Requests a promotion or retires a version. Each is one change of the service's record, so the caller may die at any time.
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     log::Log,
@@ -17,6 +17,9 @@ use crate::{
         },
     },
 };
+
+/// How many removed versions the record keeps, beside the first. Old records stay, because release 06cfba37 reads from offset 0.
+const REMOVED_VERSIONS: usize = 8;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
@@ -160,6 +163,7 @@ impl Request {
             expires_ms: now_ms.saturating_add(i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX)),
             drained_offsets: 0,
             clock: 0,
+            old_clock: None,
             remains: None,
             in_doubt_from: None,
             plan: None,
@@ -172,22 +176,27 @@ impl Request {
 pub(crate) async fn retire(timer: &Timer, cluster: &dyn Cluster, id: &str) -> Result<()> {
     let mut log = open(timer, cluster, id).await?;
     log.service.check_unused(id)?;
+    let is_removed = |version: &Version| version.retired.is_some() && version.program.sources.is_empty();
     let change = |service: &mut Service| {
         service.check_unused(id)?;
         service.retire(id, "it was removed with `millstream retire`".to_owned());
-        if let Some(version) = service.versions.get_mut(id) {
+        if let Some(version) = service.versions.get_mut(id).filter(|version| !is_removed(version)) {
             *version = Version {
                 retired: version.retired.take(),
+                role_since: service.generation,
                 ..Version::default()
             };
+            // The topic of a forgotten version still names the service, so that ID can only start as a new follower.
+            let removed = service
+                .versions
+                .iter()
+                .filter(|(id, version)| is_removed(version) && **id != service.name);
+            let by_age = BTreeSet::from_iter(removed.map(|(id, version)| (version.role_since, id.clone())));
+            for (_, id) in by_age.iter().rev().skip(REMOVED_VERSIONS) {
+                service.versions.remove(id);
+            }
         }
         Ok(())
     };
-    retry(timer, async || log.update(change).await).await?;
-    // Release 06cfba37 reads the topic from offset 0.
-    let is_current = |version: &Version| version.retired.is_some() || version.program.paths.is_some();
-    if log.service.versions.values().all(is_current) {
-        log.truncate();
-    }
-    Ok(())
+    retry(timer, async || log.update(change).await).await
 }

@@ -145,14 +145,7 @@ impl<const N: usize> Comparison<N> {
     /// Reads what has been written since the last call.
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>) -> AttemptResult {
         for (side, (topic, read_to)) in self.topics.iter().zip(&mut self.read_to).enumerate() {
-            let mut ranges = log.bounds(from_ref(topic))?;
-            for ((_, range), next) in ranges.iter_mut().zip(&*read_to) {
-                range.start = range.start.max(*next);
-            }
-            let (ends, keys) = (
-                Vec::from_iter(ranges.iter().map(|(_, range)| range.end)),
-                &mut self.keys,
-            );
+            let keys = &mut self.keys;
             let visit = |partition: i32, record: RawRecord<'_>| {
                 if let Some(id) = record.key.map(identify) {
                     let key = keys.entry(id).or_insert_with(Key::new);
@@ -160,10 +153,7 @@ impl<const N: usize> Comparison<N> {
                     key.is_recent = true;
                 }
             };
-            log.scan(ranges, visit).await?;
-            if ends.len() >= read_to.len() {
-                *read_to = ends;
-            }
+            log.read_on(topic, read_to, visit).await?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     handover::Handover,
     log::Log,
-    plan::Plan,
+    plan::{Plan, retimed_source},
     progress::Progress,
     service::{Follows, InDoubt, Phase, Rows, Service, Switch, Version, rejection},
     wait::Wait,
@@ -130,7 +130,11 @@ impl Coordinator<'_> {
                 if switch.force.is_none() {
                     self.old.require_step(&mut self.log, step, "drained").await?;
                 }
-                self.new.require_step(&mut self.log, step, "drained").await?;
+                let drained = self.new.require_step(&mut self.log, step, "drained").await;
+                if drained.is_err() && switch.old_clock.is_some() {
+                    self.extend_drain(step).await?;
+                }
+                drained?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
                 let mut plan = self.plan(&switch);
                 self.handover.compare_timers(&mut self.log, &switch, &mut plan).await?;
@@ -155,7 +159,28 @@ impl Coordinator<'_> {
                 enter_next_phase(service, switch.clone(), &ends, &results, now_ms);
                 if let Some(outcome) = service.outcome.as_mut().filter(|outcome| outcome.request == request) {
                     outcome.rows.clone_from(&rows);
+                    outcome
+                        .findings
+                        .extend(self.handover.lost_calls.iter().flatten().cloned());
                 }
+            }
+            Ok(())
+        };
+        self.log.update(change).await
+    }
+
+    /// The candidate learns its own time of the records before the seals only when it fetches them. If that is beyond its clock,
+    /// the drain is repeated with a later one. The old version stays where it is.
+    async fn extend_drain(&mut self, step: i64) -> AttemptResult {
+        let followed = self.new.inputs.values().filter(|input| input.marks.follows());
+        let clock = followed.map(|input| input.marks.clock_ms).fold(0, i64::max);
+        let change = |service: &mut Service| {
+            if let Some(switch) = service
+                .switch
+                .as_mut()
+                .filter(|switch| switch.step == step && switch.clock < clock)
+            {
+                (switch.step, switch.clock) = (service.generation, clock);
             }
             Ok(())
         };
@@ -284,6 +309,13 @@ impl Coordinator<'_> {
                 .unfinished_from(&self.log, &self.new)
                 .await?
                 .filter(|from| *from <= switch.clock);
+        } else if retimed_source(
+            self.log.service.version(&switch.from)?,
+            self.log.service.version(&switch.to)?,
+        )
+        .is_some()
+        {
+            (switch.clock, switch.old_clock) = (own, Some(self.old.clocks().fold(0, i64::max)));
         }
         Ok(())
     }

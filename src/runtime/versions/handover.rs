@@ -9,10 +9,12 @@ use std::{
 };
 
 use super::{
+    calls::Calls,
     log::Log,
-    plan::{Cut, Plan, TableCut},
+    plan::{Cut, Finding, Plan, TableCut},
+    progress::Progress,
     replies::Replies,
-    service::{InDoubt, RowCounts, Switch},
+    service::{InDoubt, RowCounts, Switch, rejection},
     tables::{Table, Writes},
     timers::Timers,
 };
@@ -20,7 +22,7 @@ use crate::{
     cluster::{NoopWaker, Sent},
     dsl::{
         engine::{RawHeaders, RawRecord},
-        operators::request_headers::{TOKEN, stored_reply},
+        operators::request_headers::{TOKEN, pending_row, stored_reply},
         prelude::Headers,
         topology::HistoryPlan,
     },
@@ -54,6 +56,8 @@ pub(super) struct Handover<'a> {
     timers: Timers,
     /// For each partition of the results topic, an offset before which none is to be written.
     first_results: Vec<i64>,
+    /// Set once the calls in doubt have been repeated.
+    pub(super) lost_calls: Option<Vec<Finding>>,
 }
 
 impl<'a> Handover<'a> {
@@ -64,11 +68,13 @@ impl<'a> Handover<'a> {
             replies: Replies::new(&b.topology, switch),
             timers: Timers::default(),
             first_results: Vec::new(),
+            lost_calls: None,
         }
     }
 
     /// `switch.clock` must not be later than the final one.
     pub(super) async fn prepare(&mut self, log: &mut Log<'_>, switch: &Switch, plan: &Plan) -> AttemptResult {
+        require_write_access(log, switch)?;
         let mut own = Vec::from_iter(self.replies.topics());
         own.extend(plan.tables.keys().map(|output| rows_topic(&switch.to, output)));
         own.extend(writes_results(switch, plan).then(|| results_topic(&switch.to)));
@@ -152,7 +158,14 @@ impl<'a> Handover<'a> {
             return Ok(counts);
         }
         self.replies.read_on(log).await?;
-        let mut writes = self.unwritten_results(log, switch, plan).await?;
+        if switch.in_doubt_from.is_some() {
+            let mut old = Progress::new(log, &switch.from)?;
+            old.read(log, true).await?;
+            self.replies.read_unstored(log, old.in_repartition_topics(log)).await?;
+        }
+        let results = self.unread_results(log, switch)?;
+        let mut calls = Calls::read(log, &self.b.topology, switch, results, &self.replies).await?;
+        let mut writes = self.unwritten_results(log, switch, plan, &mut calls).await?;
         self.read_tables(log, switch, plan).await?;
         for (output, table) in self
             .tables
@@ -163,6 +176,14 @@ impl<'a> Handover<'a> {
         }
         keep_within_age_limits(log, switch, &mut writes)?;
         self.replies.publish(&mut writes);
+        writes.append(&mut calls.held);
+        writes.extend(calls.pending.iter().filter_map(|(token, pending)| {
+            let ((changelog, row), value) = (self.replies.own(token)?, pending_row(pending.calls, &pending.attempts));
+            Some((changelog.into(), SourceRecord { value, ..row.clone() }))
+        }));
+        if self.lost_calls.is_none() {
+            self.lost_calls = Some(calls.make(log).await);
+        }
         write(log, writer, switch.step, writes).await.map(|()| counts)
     }
 
@@ -207,7 +228,13 @@ impl<'a> Handover<'a> {
     }
 
     /// Returns the withheld results after the cut of their output. A request that has had a reply gets that one again.
-    async fn unwritten_results(&self, log: &mut Log<'_>, switch: &Switch, plan: &Plan) -> AttemptResult<Writes> {
+    async fn unwritten_results(
+        &self,
+        log: &mut Log<'_>,
+        switch: &Switch,
+        plan: &Plan,
+        calls: &mut Calls,
+    ) -> AttemptResult<Writes> {
         let (common, mut writes) = (Cut::common(switch), Writes::new());
         if common.clock >= switch.clock && plan.cuts.values().all(|cut| cut.earliest() >= switch.clock) {
             return Ok(writes);
@@ -227,6 +254,11 @@ impl<'a> Handover<'a> {
             }
             record.headers.read_into(&headers);
             let token = headers.last(TOKEN).and_then(|header| header.value);
+            if let Some(pending) = token.as_deref().and_then(|token| calls.pending.get_mut(token)) {
+                return pending
+                    .attempts
+                    .push((result.topic.to_owned(), result.partition, headers.clone()));
+            }
             let first = token.and_then(|token| stored_reply(first_replies.get(&*token)?, &headers));
             let (value, headers) = match &first {
                 Some((value, headers)) => (value.as_deref(), headers),
@@ -260,6 +292,15 @@ impl<'a> Handover<'a> {
         .await?;
         let completed = positions.last.and_then(|(_, bytes)| bytes.try_into().ok());
         Ok((writer, completed.map_or(0, i64::from_be_bytes)))
+    }
+}
+
+/// A follower has never written its outputs. Without the ACL, it would fail once no other version can run.
+fn require_write_access(log: &mut Log<'_>, switch: &Switch) -> AttemptResult {
+    let outputs = Vec::from_iter(log.service.version(&switch.to)?.program.outputs.keys().cloned());
+    match log.admin.unwritable_topics(&outputs, REQUEST_TIMEOUT)?.join(", ") {
+        denied if denied.is_empty() => Ok(()),
+        denied => Err(rejection(format!("{} lacks the ACL WRITE on {denied}; grant it", switch.to)).into()),
     }
 }
 

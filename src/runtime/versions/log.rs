@@ -32,8 +32,6 @@ pub(in crate::runtime) struct Log<'a> {
     consumer: Option<Box<dyn Consumer>>,
     producer: Option<Box<dyn Producer>>,
     next: i64,
-    /// The offset of `service`.
-    offset: i64,
     /// Whether retention has deleted all records.
     has_expired: bool,
     /// The last record that has been read. Its generation is zero if there is none.
@@ -59,7 +57,6 @@ impl<'a> Log<'a> {
             consumer: None,
             producer: None,
             next: 0,
-            offset: 0,
             has_expired: false,
             service: Service::default(),
             outcomes: BTreeMap::new(),
@@ -130,14 +127,14 @@ impl<'a> Log<'a> {
         {
             batch
                 .records()
-                .try_for_each(|record| self.apply(record.offset, record.value.unwrap_or_default()))?;
+                .try_for_each(|record| self.apply(record.value.unwrap_or_default()))?;
             self.next = range.start;
         }
         self.consumer = Some(consumer);
         Ok(())
     }
 
-    fn apply(&mut self, offset: i64, bytes: &[u8]) -> Result<()> {
+    fn apply(&mut self, bytes: &[u8]) -> Result<()> {
         let service = serde_json::from_slice::<Service>(bytes)
             .ok()
             .filter(|service| service.format == FORMAT);
@@ -150,7 +147,7 @@ impl<'a> Log<'a> {
         if service.generation > self.service.generation {
             self.outcomes
                 .extend(service.outcome.clone().map(|outcome| (outcome.request, outcome)));
-            (self.service, self.offset) = (service, offset);
+            self.service = service;
         }
         Ok(())
     }
@@ -264,11 +261,23 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Deletes the records before the current one, if the principal may. Each has all versions that there have ever been.
-    pub(super) fn truncate(&mut self) {
-        if let Err(error) = (self.admin).delete_records(&[(self.partition.clone(), self.offset)], REQUEST_TIMEOUT) {
-            tracing::info!(%error, "could not delete the outdated records of {}", self.partition.topic);
+    /// Passes the records of a topic from the offsets `read_to` on to `visit`, and advances those offsets.
+    pub(super) async fn read_on(
+        &mut self,
+        topic: &String,
+        read_to: &mut Vec<i64>,
+        visit: impl FnMut(i32, RawRecord<'_>),
+    ) -> AttemptResult {
+        let mut ranges = self.bounds(std::slice::from_ref(topic))?;
+        for ((_, range), next) in ranges.iter_mut().zip(&*read_to) {
+            range.start = range.start.max(*next);
         }
+        let ends = Vec::from_iter(ranges.iter().map(|(_, range)| range.end));
+        self.scan(ranges, visit).await?;
+        if ends.len() >= read_to.len() {
+            *read_to = ends;
+        }
+        Ok(())
     }
 
     /// Passes the committed records of these ranges to `visit`, each with its partition.

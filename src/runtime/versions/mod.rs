@@ -3,6 +3,7 @@
 //! Their roles are one record in Kafka ([`service`]), which changes only by compare-and-set ([`log`]). A [`command`] merely
 //! requests a promotion. The candidate's [`coordinator`] takes it through its phases, and every instance's [`runner`] tells its tasks.
 //! The [`plan`] says what the promotion must write, and what it cannot make exact. The [`handover`] carries it out.
+mod calls;
 pub(crate) mod command;
 mod comparison;
 mod coordinator;

@@ -181,6 +181,13 @@ impl Plan {
     }
 }
 
+/// Returns a source that both versions read, and whose event time only one takes from the Kafka timestamp.
+pub(super) fn retimed_source<'a>(old: &'a Version, new: &'a Version) -> Option<&'a String> {
+    let (before, after) = (old.program.paths.as_ref()?, new.program.paths.as_ref()?);
+    let mut changed = before.extracted_times.symmetric_difference(&after.extracted_times);
+    changed.find(|topic| old.program.sources.contains(*topic) && new.program.sources.contains(*topic))
+}
+
 /// What the new version lacks of a source.
 struct Loss<'a> {
     topic: &'a str,
@@ -241,15 +248,19 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Both versions continue from one clock, which is wrong for the one whose event times are earlier.
+    /// With different event times, the versions agree only on source offsets. Those say nothing about work that waits for a clock.
     fn check_event_time(&self, plan: &mut Plan, output: &str, own: &OutputPaths) {
-        let Some(old) = self.old.program.paths.as_ref().filter(|_| own.has_clock) else {
+        let Some((old, topic)) = self.old.program.paths.as_ref().zip(retimed_source(self.old, self.new)) else {
             return;
         };
-        let mut changed = old.extracted_times.symmetric_difference(&self.paths.extracted_times);
-        if let Some(topic) = changed.find(|topic| own.sources.contains_key(*topic) && old.stores.contains_key(*topic)) {
+        let is_sorted = own
+            .sources
+            .keys()
+            .any(|source| old.sorted.contains(source) || self.paths.sorted.contains(source));
+        let had_clock = old.outputs.get(output).is_some_and(|old| old.has_clock);
+        if own.has_clock || had_clock || is_sorted || self.switch.force.is_some() {
             let reason = format!(
-                "only one version takes the event time of {topic} from its Kafka timestamps, so records after the switch can be late"
+                "only one version takes the event time of {topic} from its Kafka timestamps, so a result can be due in both or in neither"
             );
             plan.add(output, Verdict::InDoubt(i64::MAX), reason);
         }
@@ -281,9 +292,7 @@ impl<'a> Planner<'a> {
             },
             _ => None,
         };
-        let kept_from = self.now_ms - Topic::results_ms(self.new.program.retention_ms);
-        let is_kept =
-            |cut: &Cut| cut.earliest() >= common.clock || cut.earliest().max(self.new.role_since_ms) >= kept_from;
+        let is_kept = |cut: &Cut| cut.earliest() >= common.clock || self.has_results_from(cut.earliest());
         let cause = match cut {
             Some(cut) if cut == common => return,
             Some(cut) if is_kept(&cut) => return plan.cuts.extend([(output.to_owned(), cut)]),
@@ -355,20 +364,43 @@ impl<'a> Planner<'a> {
         plan.tables.insert(output.to_owned(), cut);
     }
 
-    /// A follower has skipped the side effects of the work in doubt, and keeps nothing from which to repeat them.
+    /// A follower has skipped the side effects of the work in doubt. They can be repeated if it has kept their input.
     fn check_side_effects(&self, plan: &mut Plan) {
-        let Some(from) = (self.switch.in_doubt_from).filter(|_| !self.paths.side_effects.is_empty()) else {
-            return;
+        let Some(from) = self.switch.in_doubt_from else { return };
+        let (all, repeats) = (&self.paths.side_effects, self.switch.force == Some(InDoubt::Repeat));
+        let (lost, cause) = if !repeats {
+            (all, "")
+        } else if self.new.calls_after.is_none_or(|clock| from <= clock) || !self.has_results_from(from) {
+            (
+                all,
+                "; their input has expired or was not kept, but a new follower keeps it",
+            )
+        } else {
+            (
+                &self.paths.unrepeatable,
+                "; their input has no serde, so declare one before for_each in a new follower",
+            )
         };
-        let reason = format!(
-            "{} does not repeat the calls of {} for the event times {from} to {}, so those calls and their results may be lost",
-            self.switch.to,
-            self.paths.side_effects.join(", "),
-            self.switch.clock
-        );
-        match self.switch.force {
-            Some(InDoubt::Repeat) => plan.add("", Verdict::Incomplete, reason),
-            _ => plan.add("", Verdict::InDoubt(0), reason),
+        if !lost.is_empty() {
+            let (Switch { to, clock, .. }, lost) = (self.switch, lost.join(", "));
+            let reason = format!(
+                "{to} does not repeat the calls of {lost} for the event times {from} to {clock}, so those calls and their results \
+                 may be lost{cause}"
+            );
+            plan.add(
+                "",
+                if repeats {
+                    Verdict::Incomplete
+                } else {
+                    Verdict::InDoubt(0)
+                },
+                reason,
+            );
         }
+    }
+
+    /// Whether retention has left all that the follower has withheld from this clock on.
+    fn has_results_from(&self, clock: i64) -> bool {
+        clock.max(self.new.role_since_ms) >= self.now_ms - Topic::results_ms(self.new.program.retention_ms)
     }
 }

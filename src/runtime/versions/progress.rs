@@ -13,6 +13,7 @@ use crate::{
         REQUEST_TIMEOUT,
         io::{
             retry::{AttemptResult, pending, retry_if_missing},
+            scan::Ranges,
             steps::poll_to_completion,
         },
     },
@@ -35,6 +36,10 @@ pub(super) struct InputProgress {
 impl InputProgress {
     pub(super) fn processed(&self) -> i64 {
         processed_below(self.committed.offset, &self.committed.metadata)
+    }
+
+    fn unprocessed(&self) -> Range<i64> {
+        self.processed().max(self.log.start)..self.log.end
     }
 
     /// A sorted source has journaled the records that it still holds.
@@ -156,23 +161,36 @@ impl Progress {
     /// Returns the earliest clock of the work that a dead version has not finished, apart from the unread records of the
     /// sources that `successor` reads through its journal.
     pub(super) async fn unfinished_from(&self, log: &Log<'_>, successor: &Self) -> AttemptResult<Option<i64>> {
-        let (program, mut ranges, mut first) = (self.program(log), Vec::new(), self.unwritten_from());
+        let (program, mut first) = (self.program(log), self.unwritten_from());
         let mut include = |time: Option<i64>| first = first.into_iter().chain(time).min();
         for (partition, input) in &self.inputs {
             // These times are only lower bounds. After a restart, they can precede all input.
             let unfinished = |time: i64| time.max(input.marks.promised_ms);
             include(next_due_time(&input.committed.metadata).map(unfinished));
-            let unread = input.processed().max(input.log.start)..input.log.end;
-            if !program.sources.contains(&*partition.topic) {
-                ranges.push((partition.clone(), unread));
-            } else if !unread.is_empty() && successor.inputs.get(partition).is_some_and(|own| !own.marks.follows()) {
+            let is_unread = program.sources.contains(&*partition.topic) && !input.unprocessed().is_empty();
+            if is_unread && successor.inputs.get(partition).is_some_and(|own| !own.marks.follows()) {
                 include(Some(unfinished(
                     CommittedMetadata::decode(&input.committed.metadata).partition_time,
                 )));
             }
         }
-        log.scan(ranges, |_, record| include(stamp_time(record.value))).await?;
+        log.scan(self.in_repartition_topics(log), |_, record| {
+            include(stamp_time(record.value))
+        })
+        .await?;
         Ok(first)
+    }
+
+    /// Returns the records that wait in repartition topics.
+    pub(super) fn in_repartition_topics(&self, log: &Log<'_>) -> Ranges {
+        let sources = self.program(log).sources;
+        let inputs = self
+            .inputs
+            .iter()
+            .filter(|(partition, _)| !sources.contains(&*partition.topic));
+        inputs
+            .map(|(partition, input)| (partition.clone(), input.unprocessed()))
+            .collect()
     }
 
     /// Returns the earliest Kafka timestamp among the next records of the sources.

@@ -1,21 +1,24 @@
 //! Gives the new version the replies that callers have got, so that a retry gets its first reply from any version.
-use std::{collections::BTreeMap, slice::from_ref, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{log::Log, service::Switch, tables::Writes};
 use crate::{
-    cluster::TopicPartition,
     dsl::{
         engine::Topology,
         operators::request_headers::{adopted_token, is_reply},
     },
-    runtime::io::{retry::AttemptResult, writer::SourceRecord},
+    runtime::io::{retry::AttemptResult, scan::Ranges, writer::SourceRecord},
+    task::order::unstamped,
 };
 
 /// The last record of each key of a changelog.
 #[derive(Default)]
 struct Store {
     topic: String,
-    read_to: BTreeMap<TopicPartition, i64>,
+    read_to: Vec<i64>,
     rows: BTreeMap<Vec<u8>, SourceRecord>,
 }
 
@@ -52,19 +55,47 @@ impl Replies {
 
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>) -> AttemptResult {
         for Store { topic, read_to, rows } in self.0.iter_mut().flatten().flatten() {
-            let mut ranges = log.bounds(from_ref(topic))?;
-            for (partition, range) in &mut ranges {
-                range.start = range.start.max(read_to.get(partition).copied().unwrap_or(0));
-            }
-            log.scan(ranges.clone(), |partition, record| match (record.key, record.value) {
+            log.read_on(topic, read_to, |partition, record| match (record.key, record.value) {
                 (Some(key), Some(_)) => drop(rows.insert(key.to_vec(), SourceRecord::copy_of(partition, &record))),
                 (Some(key), None) => drop(rows.remove(key)),
                 (None, _) => {}
             })
             .await?;
-            read_to.extend(ranges.into_iter().map(|(partition, range)| (partition, range.end)));
         }
         Ok(())
+    }
+
+    /// Adds the replies that a dead version has sent but not stored. They are among the `unread` records of its repartition topics.
+    pub(super) async fn read_unstored(&mut self, log: &Log<'_>, unread: Ranges) -> AttemptResult {
+        for [[ids, replies], _] in &mut self.0 {
+            let is_stored = |token: &[u8]| {
+                replies
+                    .rows
+                    .get(token)
+                    .and_then(|row| row.value.as_deref())
+                    .is_some_and(is_reply)
+            };
+            let tokens = ids.rows.values().filter_map(|row| row.value.as_deref());
+            let mut open = BTreeSet::from_iter(tokens.filter(|token| !is_stored(token)));
+            log.scan(unread.clone(), |partition, record| {
+                if let Some((token, row)) = record.key.zip(record.value.and_then(unstamped))
+                    && is_reply(row)
+                    && open.remove(token)
+                {
+                    let row = SourceRecord::new(partition, token.to_vec(), Some(row.to_vec()), record.timestamp);
+                    replies.rows.insert(token.to_vec(), row);
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a row of the new version's replies, with its changelog.
+    pub(super) fn own(&self, token: &[u8]) -> Option<(&str, &SourceRecord)> {
+        self.0
+            .iter()
+            .find_map(|[_, [_, replies]]| Some((&*replies.topic, replies.rows.get(token)?)))
     }
 
     /// Returns the rows of the first replies, by the new version's tokens.

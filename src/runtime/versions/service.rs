@@ -53,6 +53,12 @@ pub struct Version {
     /// See [`Instruction::written_until`].
     #[serde(default)]
     pub written_until: BTreeMap<String, i64>,
+    /// As a follower, it has kept the input of the calls after this clock.
+    #[serde(default)]
+    pub calls_after: Option<i64>,
+    /// The source tables whose journals keep a tombstone for long enough.
+    #[serde(default)]
+    pub tombstone_journals: BTreeSet<String>,
 }
 
 /// What the rows topic of an output table has.
@@ -156,7 +162,7 @@ pub struct Origin {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum InDoubt {
-    /// The new version writes them, so consumers may get some from both versions.
+    /// The new version writes them and makes their calls, so some may come from both versions.
     Repeat,
     /// The new version does not write them, so consumers may miss some.
     Omit,
@@ -187,6 +193,9 @@ pub struct Switch {
     pub drained_offsets: i64,
     /// From the drain on: the last event time that belongs to `from`.
     pub clock: i64,
+    /// If the versions have different event times, `from` drains to this clock, and `clock` is that of `to` at the same source offsets.
+    #[serde(default)]
+    pub old_clock: Option<i64>,
     /// If forced: the ends of the journals of `from`, and its source offsets.
     pub remains: Option<(SourceOffsets, SourceOffsets)>,
     /// If forced: the first event time whose results `from` may not have written.
@@ -320,19 +329,33 @@ impl Service {
             Phase::Pause => Step::Pause(switch.step),
             Phase::Drain => Step::Drain {
                 id: switch.step,
-                clock: switch.clock,
+                clock: switch.old_clock.filter(|_| switch.from == id).unwrap_or(switch.clock),
                 remains: switch.remains.clone(),
             },
             // The rows of both versions must stay as they are.
             Phase::Publish => Step::Hold,
             Phase::Prepare => Step::Run,
         });
+        // Release 06cfba37 cannot read a tombstone in a journal.
+        let are_current =
+            (self.versions.values()).all(|other| other.retired.is_some() || other.program.paths.is_some());
+        let sources = version.program.paths.iter().flat_map(|paths| &paths.stores);
         Instruction {
             application_id: id.to_owned(),
             generation: self.generation,
             role_since: version.role_since,
             tables: version.program.tables.clone(),
             written_until: version.written_until.clone(),
+            tombstone_journals: version
+                .tombstone_journals
+                .iter()
+                .filter(|_| are_current)
+                .cloned()
+                .collect(),
+            stateless_sources: sources
+                .filter(|(_, needs)| needs.of_records.ms == 0)
+                .map(|(topic, _)| topic.clone())
+                .collect(),
             follows: version.follows.clone().map(|follows| (follows.version, follows.starts)),
             step,
         }

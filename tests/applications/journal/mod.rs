@@ -1,6 +1,8 @@
 //! Versions of a service: journals, followers and promotions.
 mod counted_once;
 mod delays;
+mod deleted_keys;
+mod event_times;
 mod following;
 mod forced;
 mod large_records;

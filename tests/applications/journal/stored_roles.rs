@@ -6,7 +6,7 @@ use super::{
     tables::{Database, summing},
     *,
 };
-use crate::support::{drain, records_in};
+use crate::support::drain;
 
 const TOPIC: &str = "v1-millstream-versions";
 
@@ -22,7 +22,7 @@ fn rewrite(site: &Site, change: impl FnOnce(&mut Value)) {
 
 /// Leaves only the fields that 06cfba37 has.
 fn as_released(json: &mut Value) {
-    let added = "rows written_until expiring_tables paths lacks_rows replaced_before history_before has_unknown_history findings";
+    let added = "calls_after tombstone_journals rows written_until expiring_tables paths lacks_rows replaced_before history_before has_unknown_history findings";
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|name, _| !added.split(' ').any(|added| added == name));
         fields.values_mut().for_each(as_released);
@@ -63,7 +63,7 @@ async fn versions_of_the_earlier_release_lose_no_row_that_their_output_topic_lac
 }
 
 #[tokio::test]
-async fn retiring_a_version_leaves_one_record_in_which_it_stays_retired() {
+async fn retiring_a_version_deletes_no_record_and_keeps_only_recent_ids() {
     let site = Site::new(1);
     let (old, _new) = (
         site.up(site.v(1), service(1)).await,
@@ -72,7 +72,29 @@ async fn retiring_a_version_leaves_one_record_in_which_it_stays_retired() {
     site.promote("v2").await;
     drain(old).await;
     internal::retire(&site.cluster, "v1").unwrap();
-    assert_eq!(records_in(&site.cluster, TOPIC, Isolation::ReadUncommitted), 1);
+    for id in (0..20).map(|n| format!("trial-{n}")) {
+        rewrite(&site, |json| json["versions"][&id] = json["versions"]["v2"].clone());
+        let (own, service) = (
+            internal::versions_topic(&id),
+            internal::service(&site.cluster, "v1").unwrap(),
+        );
+        site.cluster.create_topic(&own, 1, &[]).unwrap();
+        let record = [(String::new(), serde_json::to_string(&service).unwrap())];
+        site.cluster.write(&own, StringSerde, StringSerde, record).unwrap();
+        internal::retire(&site.cluster, &id).unwrap();
+    }
+    // Release 06cfba37 reads the topic from offset 0.
+    assert_eq!(bounds(&site.cluster, TOPIC, Isolation::ReadUncommitted)[0].0, 0);
+    let recent = (12..20)
+        .map(|n| format!("trial-{n}"))
+        .chain(["v1", "v2"].map(String::from));
+    assert!(
+        internal::service(&site.cluster, "v2")
+            .unwrap()
+            .versions
+            .into_keys()
+            .eq(recent)
+    );
     assert_says(&site.rejection(site.v(1), service(1)).await, "v1 is retired");
     let _third = site.up(site.v(3), service(100)).await;
     site.promote("v3").await;

@@ -116,3 +116,18 @@ async fn a_versioned_table_without_its_lag_is_restored_only_while_it_is_whole() 
     }
     assert_eq!(site.values("bills"), [0; 0]);
 }
+
+#[tokio::test]
+async fn a_follower_that_may_not_write_an_output_is_not_promoted() {
+    let mut site = Site::new(FREE, &["in", "out"]);
+    let old = site.up(site.app("v1").journal(days(1)), totals()).await.unwrap();
+    site.rules.may_write = false;
+    let _new = site
+        .up(site.app("v2").journal(days(1)).follow("v1"), totals())
+        .await
+        .unwrap();
+    assert_refused(site.promote("v2").await, "v2 lacks the ACL WRITE on out");
+    site.write("in", &[("a", 1, now_ms())]);
+    stop(old).await.unwrap();
+    assert_eq!(site.values("out"), [1]);
+}

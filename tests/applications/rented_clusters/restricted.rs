@@ -17,6 +17,8 @@ pub(super) struct Rules {
     pub(super) may_create: bool,
     pub(super) may_alter: bool,
     pub(super) may_describe: bool,
+    /// Whether the principal has `WRITE` on the outputs.
+    pub(super) may_write: bool,
     /// Whether the principal has any ACL on the progress topic.
     pub(super) sees_progress: bool,
 }
@@ -26,6 +28,7 @@ pub(super) const FREE: Rules = Rules {
     may_create: true,
     may_alter: true,
     may_describe: true,
+    may_write: true,
     sees_progress: true,
 };
 pub(super) const FIXED: Rules = Rules {
@@ -103,6 +106,10 @@ impl Admin for RestrictedAdmin {
         offsets(partitions: &[TopicPartition], isolation: Isolation) -> Vec<(i64, i64)>;
         offsets_since(partitions: &[TopicPartition], since_ms: i64) -> Vec<Option<i64>>;
         delete_records(below: &[(TopicPartition, i64)]) -> ();
+    }
+
+    fn unwritable_topics(&mut self, topics: &[String], _: Duration) -> cluster::Result<Vec<String>> {
+        Ok(topics.iter().filter(|_| !self.1.may_write).cloned().collect())
     }
 
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> cluster::Result<Vec<(String, i32)>> {

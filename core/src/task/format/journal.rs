@@ -3,11 +3,13 @@ use crate::{
     cluster::TopicPartition,
     dsl::engine::RawRecord,
     error::{Error, ErrorKind, Result},
+    state::Headers,
     task::format::metadata::take,
 };
 
 const JOURNAL_MAGIC: [u8; 3] = [0xf7, b'J', 1];
 const RESULT_MAGIC: [u8; 3] = [0xf7, b'R', 1];
+const CALL_MAGIC: [u8; 3] = [0xf7, b'C', 1];
 const NULL_KEY: u8 = 0x80;
 const NULL_VALUE: u8 = 0x40;
 const HAS_CLOCK: u8 = 0x20;
@@ -34,6 +36,9 @@ pub fn rows_topic(application_id: &str, output: &str) -> String {
 
 /// In a rows topic, the partition of the output as four big-endian bytes, if it is not that of the record.
 pub const OUTPUT_PARTITION: &str = "millstream.partition";
+
+/// In a journal, the header that has the trailer of a tombstone.
+pub const TRAILER: &str = "millstream.entry";
 
 /// The numbers are stored. The last three kinds are *markers*: their offset is a position in the source partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +90,32 @@ impl<'a> Entry<'a> {
 
     #[inline]
     pub fn read(stored: RawRecord<'a>) -> Option<Self> {
+        match stored.value {
+            Some(_) => Self::read_value(stored),
+            None => Self::read_tombstone(stored),
+        }
+    }
+
+    /// The record keeps the header [`TRAILER`].
+    #[cold]
+    fn read_tombstone(stored: RawRecord<'a>) -> Option<Self> {
+        let headers = Headers::new();
+        stored.headers.read_into(&headers);
+        let trailer = headers.last(TRAILER)?.value?;
+        let Entry { kind, clock, record } = Entry::read_value(RawRecord {
+            value: Some(&trailer),
+            ..stored
+        })?;
+        let record = RawRecord {
+            offset: record.offset,
+            timestamp: record.timestamp,
+            ..stored
+        };
+        Some(Self { kind, clock, record })
+    }
+
+    #[inline]
+    fn read_value(stored: RawRecord<'a>) -> Option<Self> {
         use EntryKind::{Gap, History, InHistory, Position, Record, Seal};
         let (value, trailer) = stored.value?.strip_suffix(&JOURNAL_MAGIC)?.split_last_chunk::<17>()?;
         let (rest, flags) = (&mut &trailer[..], trailer[16]);
@@ -129,6 +160,9 @@ impl<'a> Entry<'a> {
 
 /// The value of a record that a follower has kept out of an output topic. The trailer is
 /// `topic partition(4) timestamp(8) clock(8) topic length(1) is null(1) magic(3)`, big-endian.
+///
+/// A withheld *call* has another magic. It names its operator instead of a topic, and has the partition of its task. Its value
+/// is null if its input could not be kept.
 #[derive(Clone, Copy, Debug)]
 pub struct Withheld<'a> {
     pub topic: &'a str,
@@ -141,6 +175,14 @@ pub struct Withheld<'a> {
 
 impl<'a> Withheld<'a> {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        self.write_as(RESULT_MAGIC, out);
+    }
+
+    pub(crate) fn write_call(&self, out: &mut Vec<u8>) {
+        self.write_as(CALL_MAGIC, out);
+    }
+
+    fn write_as(&self, magic: [u8; 3], out: &mut Vec<u8>) {
         out.clear();
         out.extend_from_slice(self.value.unwrap_or_default());
         out.extend_from_slice(self.topic.as_bytes());
@@ -148,11 +190,19 @@ impl<'a> Withheld<'a> {
         out.extend_from_slice(&self.timestamp.to_be_bytes());
         out.extend_from_slice(&self.clock.to_be_bytes());
         out.extend_from_slice(&[self.topic.len() as u8, u8::from(self.value.is_none())]);
-        out.extend_from_slice(&RESULT_MAGIC);
+        out.extend_from_slice(&magic);
     }
 
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (front, trailer) = bytes.strip_suffix(&RESULT_MAGIC)?.split_last_chunk::<22>()?;
+        Self::parse(bytes.strip_suffix(&RESULT_MAGIC)?)
+    }
+
+    pub fn read_call(bytes: &'a [u8]) -> Option<Self> {
+        Self::parse(bytes.strip_suffix(&CALL_MAGIC)?)
+    }
+
+    fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (front, trailer) = bytes.split_last_chunk::<22>()?;
         let (value, topic) = front.split_at(front.len().checked_sub(trailer[20].into())?);
         let rest = &mut &trailer[..];
         Some(Self {

@@ -32,7 +32,7 @@ pub struct VersionMarks {
     /// The generation at which the version began to follow, or zero if this input has no `cursor`.
     pub(crate) epoch: i64,
     pub(crate) cursor: Cursor,
-    /// One more than the source offset since which a follower has processed each record without a failure, or zero.
+    /// One more than the source offset since which the version has noted its failures, or zero.
     pub(crate) counted: i64,
 }
 

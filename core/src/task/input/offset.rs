@@ -19,6 +19,13 @@ impl Input {
         committed.is_some_and(|(offset, stored)| Some(*offset) == self.processed_to() && stored.matches(metadata))
     }
 
+    /// Returns whether a tool has set the committed offset.
+    pub(crate) fn has_been_reset(&self) -> bool {
+        self.committed
+            .as_ref()
+            .is_some_and(|(_, stored)| stored.text().is_empty())
+    }
+
     pub(crate) fn committed_offset(&self) -> Option<i64> {
         self.committed.as_ref().map(|(offset, _)| *offset)
     }

@@ -21,7 +21,9 @@ use super::{
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
     dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, Topology, repeats},
+    dsl::topology::manifest::HELD_RECORDS,
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
+    task::format::journal::Withheld,
 };
 
 /// A destination topic, resolved once per producer.
@@ -265,6 +267,25 @@ impl Collector for TaskCollector {
             }
             Ok(())
         })
+    }
+
+    fn withhold_call(&self, operator: &str, input: Option<&[u8]>) -> Result<(), CollectorError> {
+        let Some(withholding) = &mut *self.withholding.borrow_mut() else {
+            return Ok(());
+        };
+        let is_own = |changelog: &&TargetTopic| {
+            (changelog.name.rsplit_once(HELD_RECORDS)).is_some_and(|(name, _)| name.ends_with(operator))
+        };
+        let clock = self.stamper.current().time();
+        let call = Withheld {
+            topic: operator,
+            partition: self.task.partition,
+            timestamp: clock,
+            clock,
+            value: input,
+        };
+        let changelog = self.changelogs.iter().flatten().find(is_own);
+        withholding.send_call(self, call, changelog).map_err(collector_error)
     }
 
     fn stamp(&self, is_new: bool) -> (Stamp, usize) {

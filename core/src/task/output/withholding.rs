@@ -3,8 +3,9 @@ use std::collections::BTreeMap;
 
 use super::{TargetTopic, TaskCollector, partition_of};
 use crate::{
-    cluster::{ClusterError, ProducerRecord},
+    cluster::{ClusterError, ErrorClass, ProducerRecord},
     dsl::engine::{OutgoingRecord, Stamp},
+    state::Headers,
     task::format::journal::{OUTPUT_PARTITION, Withheld, results_topic, rows_topic},
 };
 
@@ -63,6 +64,29 @@ impl Withholding {
         headers.add(OUTPUT_PARTITION, Some(&partition.to_be_bytes()));
         let headers = Some(&headers);
         collector.send_to(rows, &ProducerRecord { headers, ..row })
+    }
+
+    /// The input must also fit into `changelog`, where a promotion may have to write it.
+    pub(super) fn send_call(
+        &mut self,
+        collector: &TaskCollector,
+        call: Withheld<'_>,
+        changelog: Option<&TargetTopic>,
+    ) -> Result<(), ClusterError> {
+        call.write_call(&mut self.value);
+        let (spread, pair, headers) = (
+            |count| call.partition % count,
+            (None, Some(&*self.value)),
+            Headers::new(),
+        );
+        let record = collector.copy_for(&self.results, spread, pair, collector.wall_ms(), &headers)?;
+        let fits = changelog.map_or(Ok(()), |changelog| collector.check_size(changelog, &record));
+        match fits.and_then(|()| collector.send_to(&self.results, &record)) {
+            Err(error) if error.class == ErrorClass::Refused && call.value.is_some() => {
+                self.send_call(collector, Withheld { value: None, ..call }, None)
+            }
+            sent => sent,
+        }
     }
 
     pub(super) fn send(

@@ -19,6 +19,9 @@ impl Task {
         self.logs = logs;
         if self.ops.graph.context().starts_serving_requests() {
             (self.ops.dirty, self.logs.wants_commit) = (true, true);
+            if self.inputs.iter().any(Input::has_been_reset) {
+                self.ops.graph.context().note_reset();
+            }
         }
         (self.inputs.iter_mut().zip(sources)).for_each(|(input, log)| input.adopt(log));
     }

@@ -12,6 +12,7 @@ mod storage;
 use std::{sync::Arc, time::Duration};
 
 pub use call::{AsyncProcessor, Call, CallId};
+pub use row::held_row;
 use {
     node::Kind,
     operator::{Input, Output},

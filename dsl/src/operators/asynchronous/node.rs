@@ -10,7 +10,7 @@ use super::{
     row::HeldRecord,
 };
 use crate::{
-    engine::{Children, ProcessResult, Record, TaskContext},
+    engine::{Children, ProcessResult, Record, TaskContext, following::Repeat},
     operators::requests::Hop,
     serde::SharedSerde,
     store::Store,
@@ -79,6 +79,13 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let partitions = kind.state.as_ref().map_or(Partitions::Warn, |_| Partitions::Reject);
         let operator = topology::Operator::call(ordering, partitions, History::if_opted_in(settings.takes_history));
         let (store, forward, derived) = (stores[0].spec.name.clone(), kind.forward, kind.derived);
+        if !settings.takes_history {
+            builder
+                .history
+                .journal
+                .repeats
+                .insert(name.clone(), Repeat::Hold(store.clone()));
+        }
         let (state, function) = (kind.state, kind.function);
         let plan = Arc::new(Plan {
             settings,

@@ -70,6 +70,8 @@ pub(super) struct Operator<K, V, W, S> {
     states: Option<Rc<KeyValueStore>>,
     queue: RefCell<Queue<W>>,
     ids: RefCell<CallIds>,
+    /// The number of calls that a follower has withheld. It keeps the IDs of equal records apart.
+    withheld: Cell<u64>,
     connection: OnceCell<PoolConnection<K, V, W, S>>,
     /// Whether the configured limits on held records and bytes apply. If not, `is_full` is always false.
     is_bounded: Cell<bool>,
@@ -101,6 +103,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 .map(|_| getter::key_value(scope, &name))
                 .transpose()?,
             ids: RefCell::new(CallIds::new(scope.context(), &name)),
+            withheld: Cell::new(0),
             connection: OnceCell::new(),
             is_bounded: Cell::new(false),
             arrival_set_below_sequence: Cell::new(0),
@@ -168,23 +171,43 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         read(&**serde, bytes.as_deref()).map_err(|e| faults::read(&self.name, e.of_stored::<T>()))
     }
 
-    fn hold(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+    fn to_held(&self, cx: &TaskContext, record: &Record<'_, K, V>, sequence: u64) -> Fallible<Option<HeldRecord>> {
         let input = SourceRecord {
             key: self.serialize("key", |out| write_key(&*self.plan.key, record.key, out))?,
             value: self.serialize("value", |out| write(&*self.plan.value, record.value, out))?,
         };
         if input.key.is_none() && self.states.is_some() {
             cx.drop_record(&self.name, DropReason::Null);
-            return Ok(());
+            return Ok(None);
         }
-        let mut queue = self.queue.borrow_mut();
         let context = cx.update_context(record.timestamp, record.headers).to_record_context();
-        let held = HeldRecord {
-            number: self.ids.borrow_mut().next_number(cx, &context, &input, queue.next),
+        Ok(Some(HeldRecord {
+            number: self.ids.borrow_mut().next_number(cx, &context, &input, sequence),
             stream_time: cx.stream_time(),
             stamp: self.stamp_of_arrival(cx),
             input,
             context,
+        }))
+    }
+
+    /// Keeps the row that `hold` would store. Only a call on the way to `reply` keeps the ticket of its request.
+    fn withhold(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
+        let sequence = self.withheld.replace(self.withheld.get() + 1);
+        let Ok(Some(mut held)) = self.to_held(cx, record, sequence) else {
+            return cx.withhold_call(&self.name, None);
+        };
+        if !cx.requests.plan.exits.contains_key(&self.name) {
+            held.cancel_reply();
+        }
+        let mut row = self.buffer.borrow_mut();
+        held.encode(&mut row);
+        cx.withhold_call(&self.name, Some(&row))
+    }
+
+    fn hold(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        let mut queue = self.queue.borrow_mut();
+        let Some(held) = self.to_held(cx, &record, queue.next)? else {
+            return Ok(());
         };
         let row = (held.size() > LARGE_RECORD_BYTES)
             .then(|| self.storage.store(cx, queue.next, &held))
@@ -390,6 +413,9 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     for InputPort<K, V, W, S>
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        if cx.following.is_silent.get() && !self.0.plan.settings.takes_history {
+            return self.0.withhold(cx, &record);
+        }
         self.0
             .hold(cx, record)
             .or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))

@@ -11,7 +11,14 @@ use std::rc::Rc;
 
 use millstream_state::{Headers, RecordContext, SourceRecord};
 
-use crate::engine::{Stamp, poll::LaneStamp};
+use crate::{
+    engine::{
+        Stamp,
+        poll::LaneStamp,
+        requests::{ticket_of, with_ticket},
+    },
+    operators::requests::token_of,
+};
 
 const VERSION: u8 = 0;
 const NULL: u32 = u32::MAX;
@@ -41,7 +48,29 @@ pub(super) fn row_key(sequence: u64, row: &[u8]) -> [u8; 16] {
     ((u128::from(sequence) << 64) | u128::from(hash(&[row]))).to_be_bytes()
 }
 
+/// Turns a call that a follower has withheld into the key and the value of a held record. If its result would be a reply,
+/// `needs_reply` gets the token of that request.
+pub fn held_row(
+    call: &[u8],
+    (sequence, stamp): (u64, Stamp),
+    needs_reply: impl FnOnce(&[u8]) -> bool,
+) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (mut held, mut row) = (HeldRecord::decode(call)?, Vec::new());
+    if !token_of(&held.context.headers).is_some_and(|token| needs_reply(&token)) {
+        held.cancel_reply();
+    }
+    held.stamp.0 = stamp;
+    held.encode(&mut row);
+    Some((row_key(sequence, &row).to_vec(), row))
+}
+
 impl HeldRecord {
+    pub(super) fn cancel_reply(&mut self) {
+        if ticket_of(&self.context.headers).is_some() {
+            self.context.headers = with_ticket(&self.context.headers, None);
+        }
+    }
+
     /// Returns the size in bytes that counts towards the limit on held records.
     pub(super) fn size(&self) -> usize {
         let size = |record: &SourceRecord| record.key.iter().chain(&record.value).map(Vec::len).sum::<usize>();

@@ -7,7 +7,7 @@ use std::{
 use millstream_state::Headers;
 
 use super::headers::DEADLINE;
-use crate::engine::{NodeScope, TaskContext, repeats, warnings::Throttle};
+use crate::engine::{NodeScope, TaskContext, marks::Mark, repeats, warnings::Throttle};
 
 pub(super) fn deadline(headers: &Headers) -> Result<Option<i64>, String> {
     let Some(bytes) = headers.last(DEADLINE).and_then(|header| header.value) else {
@@ -41,8 +41,8 @@ impl DeadlineClock {
         }
     }
 
-    pub(super) fn precedes_first_run(&self, arrival: i64) -> bool {
-        (0..self.serving_since.get()).contains(&arrival)
+    pub(super) fn precedes_reset(&self, cx: &TaskContext, arrival: i64) -> bool {
+        (0..self.serving_since.get()).contains(&arrival) && cx.marks.has(Mark::Reset)
     }
 
     /// A request from before the task's first run is judged only by its arrival. Otherwise a reset would count none.

@@ -4,11 +4,15 @@ use std::rc::Rc;
 use millstream_state::Headers;
 
 use super::headers::{CORRELATION_ID, ERROR, NO_RESULT, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID, TRACE};
+pub(super) use crate::engine::requests::request_id;
+use crate::engine::requests::ticket_of;
 use crate::serde::{
     Serde, SerdeError,
     framing::{Malformed, Reader, put_field, put_varint},
 };
 
+/// How many retries of one request can wait for its result. A further retry replaces the oldest.
+pub(super) const MAX_WAITING_RETRIES: usize = 16;
 /// The longest request ID or correlation ID, in bytes.
 const MAX_ID_BYTES: usize = 256;
 /// The limit of W3C Baggage. A longer trace header is not copied, so that it cannot make a reply too large.
@@ -18,9 +22,9 @@ fn header(headers: &Headers, name: &str) -> Option<Rc<[u8]>> {
     headers.last(name)?.value
 }
 
-/// Returns the ID of a request, or `None` for an ordinary record, which expects no reply.
-pub(super) fn request_id(headers: &Headers) -> Option<Rc<[u8]>> {
-    header(headers, REQUEST_ID).or_else(|| header(headers, CORRELATION_ID))
+/// Returns the token in the ticket of a record.
+pub(crate) fn token_of(headers: &Headers) -> Option<Vec<u8>> {
+    Some(Ticket::decode(&ticket_of(headers)?).ok()?.token)
 }
 
 /// Returns the last value of each trace header.
@@ -201,6 +205,29 @@ pub fn stored_reply(row: &[u8], other: &Headers) -> Option<(Option<Vec<u8>>, Hea
     trace_of(other).for_each(|name, value| headers.add(name, value));
     headers.add(CORRELATION_ID, header(other, CORRELATION_ID).as_deref());
     Some((value, headers))
+}
+
+/// Returns whether a row of the reply store has a reply other than the error for a dropped request.
+pub fn has_result(row: &[u8]) -> bool {
+    matches!(ReplyStateSerde.deserialize(row), Ok(ReplyState::Replied(reply)) if reply.headers.last(NO_RESULT).is_none())
+}
+
+/// Returns the row of a request that waits for this many calls. Each attempt is the topic, the partition and the headers of
+/// a withheld reply. The first is left out, because the calls carry its address.
+pub fn pending_row(calls: u64, attempts: &[(String, i32, Headers)]) -> Option<Vec<u8>> {
+    let address = |(topic, partition, reply): &(String, i32, Headers)| {
+        Some(Address {
+            correlation: header(reply, CORRELATION_ID)?,
+            topic: Some(topic.as_bytes().into()),
+            partition: Some(partition.to_be_bytes().into()),
+        })
+    };
+    let (first, mut row) = (attempts.len().saturating_sub(MAX_WAITING_RETRIES).max(1), Vec::new());
+    let pending = ReplyState::Pending {
+        retries: attempts.iter().skip(first).filter_map(address).collect(),
+        extra_copies: calls.saturating_sub(1),
+    };
+    ReplyStateSerde.serialize(&pending, &mut row).ok().map(|()| row)
 }
 
 pub(super) struct ReplyStateSerde;

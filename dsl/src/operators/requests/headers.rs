@@ -1,17 +1,18 @@
 //! The record headers that callers and applications exchange. The `kafka_` names are those of Spring for Apache Kafka.
 pub use super::{
-    format::{is_reply, stored_reply},
+    format::{has_result, is_reply, pending_row, stored_reply},
     token::adopted_token,
 };
+use crate::engine::requests;
 
 /// Identifies one attempt, and is copied to its reply.
-pub const CORRELATION_ID: &str = "kafka_correlationId";
+pub const CORRELATION_ID: &str = requests::CORRELATION_ID;
 /// The topic for the reply, in UTF-8.
 pub const REPLY_TOPIC: &str = "kafka_replyTopic";
 /// The partition for the reply, as four big-endian bytes.
 pub const REPLY_PARTITION: &str = "kafka_replyPartition";
 /// Identifies a request. It is the same in all attempts.
-pub const REQUEST_ID: &str = "millstream.request-id";
+pub const REQUEST_ID: &str = requests::REQUEST_ID;
 /// Why a reply has no result, in UTF-8.
 pub const ERROR: &str = "millstream.error";
 /// Accompanies [`ERROR`] if the request was processed. If it is absent, the request was rejected and changed no state.

@@ -28,7 +28,7 @@ mod token;
 
 use std::{sync::Arc, time::Duration};
 
-pub(crate) use self::hop::Hop;
+pub(crate) use self::{format::token_of, hop::Hop};
 use self::{
     format::{ReplyState, ReplyStateSerde},
     source::RequestChecks,

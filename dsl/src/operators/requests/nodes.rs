@@ -4,7 +4,7 @@ use std::{borrow::Cow, cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::Headers;
 
 use super::{
-    format::{Address, Reply, ReplyState, Ticket, trace_of},
+    format::{Address, MAX_WAITING_RETRIES, Reply, ReplyState, Ticket, trace_of},
     headers::TOKEN,
     outbox::Outbox,
     token::FirstAttempt,
@@ -18,9 +18,6 @@ use crate::{
     store::{Handle, KeyValueStore, StoreFailure},
     stream::factory,
 };
-
-/// How many retries of one request can wait for its result. A further retry replaces the oldest.
-const MAX_WAITING_RETRIES: usize = 16;
 
 pub(super) type Failure = Box<ProcessError>;
 type OwnStore<V> = (KeyValueStore<Vec<u8>, V>, Option<Rc<Expiry>>);

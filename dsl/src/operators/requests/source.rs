@@ -120,7 +120,7 @@ where
         let mut address = Address::from_headers(headers, id);
         address.check_ids(id)?;
         // After a reset, an old request must count again, even if its reply topic has been replaced since.
-        let is_old = self.has_arrival_times && self.clock.precedes_first_run(raw.timestamp);
+        let is_old = self.has_arrival_times && self.clock.precedes_reset(cx, raw.timestamp);
         if !cx.following.is_admitted.get() && (!is_old || self.outbox.has_topic(&address)) {
             self.outbox.check(cx, &address)?;
         }

@@ -18,6 +18,8 @@ use super::{
 };
 
 const NO_WAIT: Duration = Duration::ZERO;
+/// The metadata of the offsets that a reset and a first start commit.
+const WITHOUT_TOPIC_ID: [&str; 2] = ["", "Av//////////"];
 /// Bounds every wait to about four simulated minutes.
 const MAX_TICKS: u64 = 1_000;
 /// An instance that has not closed after this many calls of `tick` is killed.
@@ -95,7 +97,11 @@ impl<'s, 'a> Operator<'s, 'a> {
             // Brokers delete a topic's committed offsets with the topic, but the application may commit them again.
             if this.draw.next_below(2) == 0 {
                 let committed = this.cluster.committed_offsets(APPLICATION);
-                partitions.retain(|p| committed.iter().any(|o| o.partition == *p && o.metadata.is_empty()));
+                partitions.retain(|p| {
+                    committed
+                        .iter()
+                        .any(|o| o.partition == *p && WITHOUT_TOPIC_ID.contains(&&*o.metadata))
+                });
             }
             this.cluster.expire_offsets(APPLICATION, &partitions);
             this.stage.record(RECREATED, || topic.to_owned());

@@ -10,6 +10,7 @@ use crate::{
     dsl::engine::{OffsetReset, TopicRef},
     error::{Error, ErrorKind, Result},
     restore::Changelog,
+    runtime::io::start_metadata,
     task::{
         CommittedInput, CommittedMetadata, Lineage, LogId, LogPosition, Origin, SET_AN_OFFSET, SourceKind, SourceLog,
     },
@@ -174,7 +175,7 @@ impl TaskLogMetadata<'_> {
                     OffsetReset::None => None,
                 });
             if let Some(offset) = start {
-                input.committed = Some((offset, String::new()));
+                input.committed = Some((offset, start_metadata()));
                 start_offsets.push((input.partition.clone(), offset));
             }
             if let Some((offset, _)) = input.committed {

@@ -10,7 +10,9 @@ use crate::{
     cluster::{self, Cluster, ErrorClass, GroupAdmin, GroupKind, codes::UNSUPPORTED_VERSION},
     config::{GroupProtocol, StreamsConfig},
     error::{Error, ErrorKind, Result},
-    runtime::{io::retry::AUTHORIZATION_ERRORS, shared::topology::backup_group, startup::steps::Timer},
+    runtime::{
+        io::retry::AUTHORIZATION_ERRORS, io::start_metadata, shared::topology::backup_group, startup::steps::Timer,
+    },
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -102,12 +104,15 @@ fn look_up(cluster: &dyn Cluster, config: &StreamsConfig) -> cluster::Result<Pro
 /// Returns whether a group that no member has joined replaces a streams group, as after a change of the topology.
 ///
 /// The offsets are then in the backup group or already back in the group, so they are read in that order. A new
-/// application has at most a start offset without metadata, unless its state has moved from another application.
+/// application has at most a start offset, unless its state has moved from another application.
 fn is_being_recreated(groups: &mut dyn GroupAdmin, config: &StreamsConfig) -> cluster::Result<bool> {
     let has_backup = match groups.committed(&backup_group(config), REQUEST_TIMEOUT) {
         Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) => false,
         offsets => !offsets?.is_empty(),
     };
     let offsets = groups.committed(&config.application_id, REQUEST_TIMEOUT)?;
-    Ok(has_backup || config.move_state_from.is_none() && offsets.iter().any(|offset| !offset.metadata.is_empty()))
+    let has_run = offsets
+        .iter()
+        .any(|offset| !offset.metadata.is_empty() && offset.metadata != start_metadata());
+    Ok(has_backup || config.move_state_from.is_none() && has_run)
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use origins::{FollowedJournals, inherit, own_origin, require_cursors};
-use topics::{describe, kept_rows, own_topics};
+use topics::{describe, kept_rows, own_topics, tombstone_journals};
 
 use super::session::Session;
 use crate::{
@@ -54,6 +54,7 @@ pub(super) async fn inspect(
     let committed = session
         .last_committed(&Vec::from_iter(program.sources.iter().cloned()))
         .await?;
+    let marks = || committed.values().map(|o| VersionMarks::of_offset(&o.metadata));
     let has_run = committed
         .values()
         .any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0);
@@ -91,13 +92,11 @@ pub(super) async fn inspect(
     } else {
         service.name.clone_from(id);
         // If an earlier record of the service has expired, the offsets still name its generations.
-        let steps = committed
-            .values()
-            .map(|offset| VersionMarks::of_offset(&offset.metadata).step);
-        version.role_since = steps.max().unwrap_or(0);
+        version.role_since = marks().map(|marks| marks.step).max().unwrap_or(0);
     }
     add_origins(session, topology, (&service, &mut version), has_run).await?;
     version.rows = kept_rows(session, &version)?;
+    version.calls_after = Some(marks().map(|marks| marks.clock_ms).fold(-1, i64::max));
     check_sort_bounds(topology, &service, (id, &version))?;
     if version.follows.is_some() {
         check_follower(&service, &version, connectors)?;
@@ -211,6 +210,7 @@ impl Registration {
             log = Log::new(session.timer, session.cluster, id, &self.service)?;
         }
         let own = &self.version;
+        let tombstone_journals = tombstone_journals(session, own)?;
         log.update(|service| {
             if service.versions.is_empty() {
                 (service.name, service.live) = (id.clone(), id.clone());
@@ -239,7 +239,12 @@ impl Registration {
             if let Some(follows) = &mut stored.follows {
                 follows.tables.retain(|table| own.rows.contains_key(table));
             }
-            stored.program = Program {
+            let calls = |version: &Version| version.program.paths.clone().map(|paths| (paths.side_effects, paths.unrepeatable));
+if stored.calls_after.is_none() || calls(stored) != calls(own) {
+    stored.calls_after = own.calls_after;
+}
+stored.tombstone_journals.clone_from(&tombstone_journals);
+stored.program = Program {
                 corrects: stored.program.corrects || own.program.corrects,
                 ..own.program.clone()
             };

@@ -1,5 +1,9 @@
 //! What a version reads and writes, and the internal topics that it needs for that.
-use std::{collections::BTreeMap, slice::from_ref, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice::from_ref,
+    time::Duration,
+};
 
 use crate::{
     cluster::Isolation,
@@ -15,7 +19,7 @@ use crate::{
         topics::Topic,
         versions::service::{Program, Rows, Version},
     },
-    task::order::version::rows_topic,
+    task::order::version::{journal_topic, rows_topic},
 };
 
 fn outputs(topology: &Topology) -> Vec<String> {
@@ -141,6 +145,21 @@ pub(super) fn kept_rows(session: &mut Session<'_>, version: &Version) -> Attempt
         all.insert(output.clone(), rows);
     }
     Ok(all)
+}
+
+/// Returns the source tables whose journals may lose a deleted key. A follower that has read the row must still find its
+/// tombstone. That is uncertain if it reads the rows of a gap from the source.
+pub(super) fn tombstone_journals(session: &mut Session<'_>, version: &Version) -> AttemptResult<BTreeSet<String>> {
+    let mut sources = BTreeSet::new();
+    for source in &version.program.source_tables {
+        let journal = journal_topic(&session.config.application_id, source);
+        let kept_ms = setting(session, &journal, "delete.retention.ms")?.and_then(|ms| ms.parse().ok());
+        let is_complete = version.origins.get(source).is_some_and(|origin| !origin.has_gap);
+        if is_complete && kept_ms >= Some(Topic::tombstones_ms(version.program.retention_ms)) {
+            sources.insert(source.clone());
+        }
+    }
+    Ok(sources)
 }
 
 /// Gives a topic the highest partition count and record size of the `originals`.

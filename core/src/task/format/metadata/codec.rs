@@ -95,6 +95,8 @@ impl OffsetMetadata {
             self.operators.clocks.parts.insert(part, value);
         } else if let Some((_, field)) = self.version.fields().into_iter().find(|(known, _)| *known == name) {
             *field = value;
+        } else if let Some(Ok(first @ 0..)) = name.strip_prefix(names::FAILED_PREFIX).map(str::parse::<i64>) {
+            self.failed_offsets.insert(first, value.clamp(0, i64::MAX - first));
         } else if let Some(text) = name.strip_prefix(names::CHECKPOINT_PREFIX) {
             self.checkpoint = self.checkpoint.or(Checkpoint::from_bytes(&bytes(text), value));
         } else if let Some(text) = name.strip_prefix(legacy::LINEAGE) {
@@ -174,6 +176,8 @@ impl OffsetMetadata {
             .into_iter()
             .chain(version)
             .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let failed = self.failed_offsets.iter();
+        let fixed = fixed.chain(failed.map(|(first, length)| (format!("{}{first}", names::FAILED_PREFIX), *length)));
         let clocks = operators.clocks.parts.iter();
         let checkpoint = self.checkpoint.map(|checkpoint| {
             let text = STANDARD_NO_PAD.encode(checkpoint.to_bytes());

@@ -52,6 +52,8 @@ pub(crate) struct OffsetMetadata {
     pub(crate) by_input: bool,
     pub(crate) history_phase: Option<HistoryPhase>,
     pub(crate) version: VersionMarks,
+    /// The first offset and the length of each range of source records that may have failed in a version.
+    pub(crate) failed_offsets: std::collections::BTreeMap<i64, i64>,
     pub(crate) move_phase: Option<MovePhase>,
     /// During a move of rows, the offset of the first record that has the new partitioning.
     pub(crate) move_limit: Option<i64>,

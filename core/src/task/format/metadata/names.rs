@@ -27,6 +27,8 @@ pub(super) const HELD_COUNT: &str = "#held";
 pub(super) const PENDING: &str = "#pending";
 pub(super) const HISTORY_PHASE: &str = "#warm";
 pub(super) const NEXT_DUE: &str = "#due";
+/// Followed by the first offset of a range, in decimal digits.
+pub(super) const FAILED_PREFIX: &str = "#v-f";
 pub(super) const REWOUND: &str = "#went-back";
 pub(super) const STREAM_TIME: &str = "#time";
 

@@ -1,4 +1,4 @@
-//! Two versions that differ in their delays, partition counts and sources. The check knows nothing of the clocks of the switches:
+//! Two versions that differ in their delays, event times, partition counts and sources. The check knows nothing of the clocks of the switches:
 //! unless a plan has a finding for an output, each window and each payment has exactly one result there, from either version.
 use std::collections::BTreeMap;
 
@@ -27,6 +27,8 @@ struct Program {
     partitions: Option<i32>,
     has_second_source: bool,
     factor: i64,
+    /// If the event time comes from the value, its distance from the Kafka timestamp.
+    shift_ms: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -36,6 +38,10 @@ pub(super) struct Delays {
     /// The card of each payment.
     cards: Vec<i64>,
     force: Option<InDoubt>,
+}
+
+fn time_of(payment: i64) -> i64 {
+    ORIGIN + if payment == PAYMENTS { 60_000 } else { payment * STEP_MS }
 }
 
 impl Program {
@@ -48,6 +54,7 @@ impl Program {
             partitions: pick(draw, &[None, Some(1), Some(3)]),
             has_second_source: draw.next_below(3) == 0,
             factor: pick(draw, &[1, 1_000]),
+            shift_ms: None,
         }
     }
 }
@@ -61,7 +68,10 @@ impl Delays {
                 if draw.next_below(5) == 0 {
                     first
                 } else {
-                    Program::draw(draw)
+                    Program {
+                        shift_ms: pick(draw, &[None, None, None, None, Some(-4_000), Some(4_000)]),
+                        ..Program::draw(draw)
+                    }
                 },
             ],
             has_sessions: draw.next_below(3) == 0,
@@ -75,13 +85,19 @@ impl Delays {
 
     fn topology(&self, program: Program) -> Result<Topology, String> {
         let builder = StreamsBuilder::exact();
-        let mut payments = builder.stream::<i64, i64>("payments");
+        let mut source = Consumed::<i64, i64>::topic("payments");
+        if let Some(shift_ms) = program.shift_ms {
+            // The simulator expects the clock to end at the highest Kafka timestamp.
+            source = source.event_time(move |n| time_of(*n) + if *n == PAYMENTS { 0 } else { shift_ms });
+        }
+        let mut payments = builder.stream(source);
         let prices = builder.table_with::<i64, i64>("prices", Materialized::named("prices").versioned(hours(1)));
         let joined = Joined::named("priced").grace(millis(program.join_grace_ms));
         payments.left_join_with(&prices, |_, n, _| *n, joined).to("priced");
         if let Some(partitions) = program.partitions {
             payments = payments.repartition_with(Repartitioned::default().partitions(partitions));
         }
+        super::called(&payments).to("called");
         let (cards, length) = (payments.group_by_key(), millis(WINDOW_MS as u64));
         let (grace, store) = (
             millis(program.window_grace_ms),
@@ -135,11 +151,12 @@ impl Delays {
             "reminders",
             "totals",
             "labelled",
+            "called",
         ] {
             simulator = simulator.topic(topic, 2);
         }
-        let payments = (0..).zip(&self.cards).map(|(n, card)| (*card, n, ORIGIN + n * STEP_MS));
-        for payment @ (_, n, _) in payments.chain([(CLOSING_CARD, PAYMENTS, ORIGIN + 60_000)]) {
+        let payments = (0..).zip(&self.cards).map(|(n, card)| (*card, n, time_of(n)));
+        for payment @ (_, n, _) in payments.chain([(CLOSING_CARD, PAYMENTS, time_of(PAYMENTS))]) {
             let written = millis(INPUT_MS * n as u64 / (PAYMENTS as u64 + 1));
             simulator = (simulator.timed_records("payments", I64Serde, I64Serde, [payment])).written_at(written);
         }
@@ -177,7 +194,12 @@ impl Delays {
         let is_unchanged = self.programs[0] == self.programs[1];
         // Timers differ after a forced promotion if the old version has left some of them due.
         let doubt = (run.switches().iter()).find_map(|switch| switch.in_doubt_from.and(switch.force));
-        if let Some(finding) = findings().find(|found| found.output == "windows" || (is_unchanged && doubt.is_none())) {
+        let is_forced = run.switches().iter().any(|switch| switch.force.is_some());
+        let is_exact = |output: &str| match self.programs[1].shift_ms {
+            None => ["windows", "called"].contains(&output),
+            Some(_) => output == "called" && !is_forced,
+        };
+        if let Some(finding) = findings().find(|found| is_exact(&found.output) || (is_unchanged && doubt.is_none())) {
             return Err(format!("the plan has a needless finding: {finding}"));
         }
         let (mut counts, mut compared) = (BTreeMap::<i64, i64>::new(), 0);
@@ -191,6 +213,7 @@ impl Delays {
         let mut outputs = vec![
             ("windows", self.windows()),
             ("priced", payments.clone()),
+            ("called", payments.clone()),
             ("reminders", payments),
         ];
         outputs.extend((is_unchanged && doubt.is_none()).then_some(("totals", updates)));

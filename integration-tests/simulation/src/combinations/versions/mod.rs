@@ -46,6 +46,14 @@ pub(super) fn plans(draw: &mut SeedRng, draw_first: impl Fn(&mut SeedRng) -> Pla
     }
 }
 
+/// Passes each value through an async call.
+fn called(values: &KStream<i64, i64>) -> KStream<i64, i64> {
+    values.map_values_async(
+        |call| std::future::ready(Ok::<_, BoxError>(call.value)),
+        Async::named("call"),
+    )
+}
+
 /// Returns the simulator of the first version.
 fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
     let config = StreamsConfig::new(APPLICATION)

@@ -22,6 +22,7 @@ pub(super) struct Service {
     /// Whether a second source has records that are dated hours before their arrival.
     has_late_labels: bool,
     force: Option<InDoubt>,
+    has_call: bool,
 }
 
 fn decision(payment: i64, count: i64, version: usize) -> i64 {
@@ -41,6 +42,7 @@ impl Service {
             has_requests,
             has_late_labels: has_requests && draw.next_below(3) == 0,
             force: (draw.next_below(5) == 0).then_some(InDoubt::Repeat),
+            has_call: draw.next_below(3) == 0,
         }
     }
 
@@ -64,6 +66,9 @@ impl Service {
         });
         if matches!(self.paths[version], Path::RepartitionedResult) {
             decisions = decisions.repartition_with(Repartitioned::default().partitions(3));
+        }
+        if self.has_call {
+            decisions = super::called(&decisions);
         }
         decisions.to("decisions");
         if self.has_requests {
@@ -139,7 +144,11 @@ impl Service {
                 return Err(format!("{topic} has {found:?} instead of {expected:?}"));
             }
         }
-        Ok(compared)
+        let distinct = BTreeSet::from_iter(values("verdicts"));
+        match distinct.iter().find(|reply| distinct.contains(&(*reply + 1))) {
+            Some(reply) => Err(format!("a request has a reply from each version: {reply}")),
+            None => Ok(compared),
+        }
     }
 }
 

@@ -369,7 +369,13 @@ impl Input {
     fn process_held(&mut self, sorter: &mut Sorter, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
         let ((position, timestamp), held) = sorter.held.head().map_err(|e| buffer_failed(e, task))?;
         let earlier = self.follows_journal().then_some(Admission::Processed);
-        match graph.admit(self.source, held.record(), timestamp, earlier) {
+        let record = held.record();
+        let admit = || graph.admit(self.source, record, timestamp, earlier);
+        let admitted = match &mut self.journal {
+            Some(journal) => journal.counted.admit_once(graph, (&self.partition, &record), admit),
+            None => admit(),
+        };
+        match admitted {
             Err(e) if e.is_deferral() => return Ok(false),
             admitted => admitted.map_err(|e| at_record(*e, &self.partition, position.1, task))?,
         };

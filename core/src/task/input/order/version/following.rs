@@ -1,17 +1,18 @@
 //! Supplies a follower's source partition from the journal of another version, and applies its corrections.
 //!
 //! The records have their source offsets, so ordering, commits and lag work as if the source had delivered them.
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{Entry, EntryKind, Instruction, Journal, SourceOffsets, journal_topic, offset_of};
+use super::{Entry, EntryKind, Instruction, Journal, SourceOffsets, TRAILER, journal_topic, offset_of};
 use crate::{
     cluster::{ClusterError, Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
     dsl::engine::{
-        RawRecord, TaskGraph,
+        HeaderSource, RawHeaders, RawRecord, TaskGraph,
         following::{Correction, RawCorrector},
         repeats,
     },
     error::{Error, ErrorKind, Result},
+    state::Headers,
     task::{
         failure::at_record,
         format::marks::Cursor,
@@ -42,7 +43,46 @@ pub(in crate::task::input) struct Buffered {
 struct Selection {
     fetched: Box<dyn RecordBatch>,
     is_journal: bool,
-    kept: Vec<(usize, Correction<Option<Vec<u8>>>)>,
+    kept: Kept,
+    /// The headers of the tombstones in a journal, by index.
+    tombstones: BTreeMap<usize, OriginalHeaders>,
+}
+
+type Kept = Vec<(usize, Correction<Option<Vec<u8>>>)>;
+
+struct OriginalHeaders(Headers);
+
+impl HeaderSource for OriginalHeaders {
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn read_into(&self, headers: &Headers) {
+        self.0.for_each(|name, value| headers.add(name, value));
+    }
+}
+
+impl Selection {
+    fn new(fetched: Box<dyn RecordBatch>, is_journal: bool, kept: Kept) -> Self {
+        let entries = kept
+            .iter()
+            .filter(|_| is_journal)
+            .map(|(index, _)| (*index, fetched.get(*index)));
+        let tombstones = entries
+            .filter(|(_, entry)| entry.value.is_none())
+            .map(|(index, entry)| {
+                let headers = Headers::new();
+                entry.headers.read_into(&headers);
+                headers.remove(TRAILER);
+                (index, OriginalHeaders(headers))
+            });
+        Self {
+            tombstones: tombstones.collect(),
+            fetched,
+            is_journal,
+            kept,
+        }
+    }
 }
 
 impl RecordBatch for Selection {
@@ -57,6 +97,9 @@ impl RecordBatch for Selection {
             && let Some(entry) = Entry::read(record)
         {
             record = entry.record;
+        }
+        if let Some(headers) = self.tombstones.get(index) {
+            record.headers = RawHeaders::Lazy(headers);
         }
         if let Correction::Replace(value) = correction {
             record.value = value.as_deref();
@@ -130,6 +173,11 @@ impl Input {
         let Some(journal) = &mut self.journal else { return };
         // A new follower needs a position even if retention has emptied the journal.
         journal.last_entry = None;
+        let is_among = |topics: &[String]| topics.iter().any(|topic| **topic == *self.partition.topic);
+        journal.writer.writes_tombstones = is_among(&instruction.tombstone_journals);
+        // A version that has been sealed has taken part in a promotion.
+        let has_peers = instruction.follows.is_some() || journal.cursor.sealed > 0;
+        journal.counted.skips_replays = has_peers && !is_among(&instruction.stateless_sources);
         if std::mem::replace(&mut journal.role_since, instruction.role_since) == instruction.role_since {
             return;
         }
@@ -156,7 +204,7 @@ impl Input {
                 journal.cursor.gap_end = start.map_or(0, |_| position);
                 journal.held_cursors.push_back((oldest, journal.cursor));
             }
-            (journal.left_over_ms, journal.counted_from) = (None, None);
+            journal.left_over_ms = None;
             self.position.get_or_insert(0);
         }
         (journal.corrector, journal.reassign_at) = (corrector, Some(Duration::ZERO));
@@ -238,15 +286,8 @@ impl Input {
             }
         }
         if !kept.is_empty() {
-            self.receive(
-                Box::new(Selection {
-                    fetched,
-                    is_journal,
-                    kept,
-                }),
-                graph,
-            )
-            .map_err(|e| buffer_failed(e, task))?;
+            self.receive(Box::new(Selection::new(fetched, is_journal, kept)), graph)
+                .map_err(|e| buffer_failed(e, task))?;
         }
         self.record_fetch(before, buffered, false);
         Ok(())

@@ -1,13 +1,17 @@
 //! Appends the admitted records of a source partition to the version's journal, in the transaction that processes them.
-use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
-use super::{Entry, EntryKind, VersionMarks, following::Buffered};
+use super::{Entry, EntryKind, TRAILER, VersionMarks, counted::Counted, following::Buffered};
 use crate::{
     cluster::{self, ErrorClass, ProducerRecord, TopicPartition},
     dsl::engine::{
         RawHeaders, RawRecord, TaskGraph,
-        following::{Admission, Admitted, FIRST_ATTEMPT, RawCorrector},
-        repeats,
+        following::{Admission, FIRST_ATTEMPT, RawCorrector},
     },
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
@@ -29,7 +33,7 @@ const INCOMPRESSIBLE_CLOCK: i64 = 0x5bd1_e995_27d4_eb2f;
 
 /// The state of a source partition in a version.
 pub(in crate::task::input) struct Journal {
-    writer: Writer,
+    pub(super) writer: Writer,
     pub(super) opened: VersionMarks,
     /// The end of a gap that has no marker yet.
     pub(super) gap: Option<i64>,
@@ -37,8 +41,7 @@ pub(in crate::task::input) struct Journal {
     pub(super) last_entry: Option<(i64, i64)>,
     /// The stamp of the first record that was read from the source after the journal of a dead version.
     pub(super) left_over_ms: Option<i64>,
-    /// The source offset since which a follower has processed each record without a failure.
-    pub(super) counted_from: Option<i64>,
+    pub(in crate::task::input::order) counted: Counted,
     pub(super) role_since: i64,
     pub(super) epoch: i64,
     pub(super) cursor: Cursor,
@@ -56,7 +59,8 @@ pub(in crate::task::input) struct Journal {
     pub(super) held_cursors: VecDeque<(i64, Cursor)>,
 }
 
-struct Writer {
+pub(super) struct Writer {
+    pub(super) writes_tombstones: bool,
     collector: Rc<TaskCollector>,
     topic: TargetTopic,
     value: Vec<u8>,
@@ -79,7 +83,11 @@ impl Writer {
             self.headers.remove(FIRST_ATTEMPT);
             self.headers.add(FIRST_ATTEMPT, Some(&time.to_be_bytes()));
         }
-        let (collector, pair) = (&self.collector, (Some(key), Some(&*self.value)));
+        let mut value = Some(&*self.value);
+        if self.writes_tombstones && entry.record.key.is_some() && entry.record.value.is_none() {
+            self.headers.add(TRAILER, value.take());
+        }
+        let (collector, pair) = (&self.collector, (Some(key), value));
         let record = collector.copy_for(&self.topic, |_| partition, pair, written_ms, &self.headers)?;
         f(collector, &self.topic, &record)
     }
@@ -112,6 +120,7 @@ impl Journal {
         let has_processed = input.feed != Feed::History && input.partition_time >= input.feed.cut_over().unwrap_or(0);
         Self {
             writer: Writer {
+                writes_tombstones: false,
                 topic: collector.copy_target(topic, Some(&input.partition.topic)),
                 collector,
                 value: Vec::new(),
@@ -124,7 +133,7 @@ impl Journal {
             }),
             last_entry: None,
             left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
-            counted_from: (opened.counted > 0).then(|| opened.counted - 1),
+            counted: Counted::open(input),
             role_since: 0,
             epoch: opened.epoch,
             cursor: opened.cursor,
@@ -169,18 +178,10 @@ impl Journal {
         }
     }
 
-    /// Whether a record is a replayed dead letter whose original has not failed in this follower.
-    fn has_counted(&self, source: &TopicPartition, record: &RawRecord<'_>, graph: &TaskGraph) -> bool {
-        let Some(original) = graph.replayed_offset((&source.topic, source.partition), record) else {
-            return false;
-        };
-        let has_counted = self.counted_from.is_some_and(|first| first <= original);
-        if !has_counted {
-            let message = "this follower counts a replayed dead letter; if the original record has not failed here, it counts twice";
-            let place = format!("{}-{}, offset {}", source.topic, source.partition, record.offset);
-            repeats::warn(message, place);
-        }
-        has_counted
+    /// Whether the offset of the head record is one of a history topic.
+    fn is_at_history(&self, input: &Input) -> bool {
+        let entry = self.buffered.front().and_then(|head| head.entry);
+        input.feed == Feed::History || matches!(entry, Some((EntryKind::History, _)))
     }
 
     fn written_ms(&self) -> i64 {
@@ -222,6 +223,13 @@ impl Journal {
 impl Input {
     pub(in crate::task::input::order) fn follows_journal(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.follows())
+    }
+
+    /// Returns the source offsets that may have failed in this version.
+    pub(crate) fn failed_offsets(&self) -> BTreeMap<i64, i64> {
+        self.journal
+            .as_ref()
+            .map_or_else(BTreeMap::new, |journal| journal.counted.failed.clone())
     }
 
     /// Returns whether the head record is a journal entry from a warm start.
@@ -335,18 +343,15 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
         EntryKind::InHistory => Admission::InHistory,
         _ => Admission::Processed,
     });
-    let is_tracked = journal.follows() && input.feed.is_live() && journal.has_position() && input.sorter().is_none();
-    let admitted = match is_tracked && journal.has_counted(&input.partition, &record, graph) {
-        true => Admitted {
-            admission: Admission::Processed,
-            ..Admitted::default()
-        },
-        false => match graph.admit(input.source, record, timestamp, earlier) {
-            Err(e) if e.is_deferral() => return Ok(false),
-            admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
-        },
+    let admit = || graph.admit(input.source, record, timestamp, earlier);
+    let admitted = match journal.is_at_history(input) {
+        true => admit(),
+        false => journal.counted.admit_once(graph, (&input.partition, &record), admit),
     };
-    journal.counted_from = (is_tracked && !admitted.has_failed).then(|| journal.counted_from.unwrap_or(offset));
+    let admitted = match admitted {
+        Err(e) if e.is_deferral() => return Ok(false),
+        admitted => admitted.map_err(|e| at_record(*e, &input.partition, offset, task))?,
+    };
     let clock = match &input.order {
         InputOrder::Source(source) if source.floor > source.time => Some(source.floor),
         _ => None,
@@ -391,6 +396,9 @@ fn pass_logged(input: &mut Input, journal: &mut Journal, (offset, timestamp): (i
             .into_iter()
             .chain(Some(clock_ms).filter(|ms| *ms >= 0))
             .min();
+    }
+    if !journal.is_at_history(input) {
+        journal.counted.from.get_or_insert(offset);
     }
     input.advance(offset, timestamp);
     if let Some(Buffered { after, .. }) = journal.buffered.pop_front() {

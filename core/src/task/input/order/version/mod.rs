@@ -3,6 +3,7 @@
 //!
 //! A promotion has *steps*, which each task acknowledges in its offset metadata. To drain, a source partition stops at a common
 //! time: it is *sealed*. Its promise then names the step, so a task whose lanes all have that promise has nothing left to do.
+mod counted;
 mod following;
 mod journal;
 
@@ -13,12 +14,14 @@ pub(super) use journal::process;
 
 use super::{InputOrder, MarkerTargets, Stamp, TaskOrder};
 pub use crate::task::format::{
-    journal::{Entry, EntryKind, OUTPUT_PARTITION, Withheld, journal_topic, results_topic, rows_topic, versions_topic},
+    journal::{
+        Entry, EntryKind, OUTPUT_PARTITION, TRAILER, Withheld, journal_topic, results_topic, rows_topic, versions_topic,
+    },
     marks::VersionMarks,
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::TaskGraph,
+    dsl::engine::{TaskGraph, following::Repeat},
     error::Result,
     task::{
         input::{Input, TaskLogs},
@@ -47,6 +50,10 @@ pub struct Instruction {
     pub tables: Vec<String>,
     /// Output topics, each with the clock up to which an earlier version has written the results that are due in this one.
     pub written_until: BTreeMap<String, i64>,
+    /// The sources whose journals get a tombstone for a tombstone, so that compaction removes its key.
+    pub tombstone_journals: Vec<String>,
+    /// The sources whose records stay in no store.
+    pub stateless_sources: Vec<String>,
     pub step: Step,
 }
 
@@ -149,7 +156,7 @@ impl TaskOrder {
         inputs: &mut [Input],
         ops: &mut Operators,
         logs: &mut TaskLogs,
-        stores: impl Iterator<Item = &'a Arc<str>> + Clone,
+        mut stores: impl Iterator<Item = &'a Arc<str>>,
     ) -> Result<bool> {
         let is_frozen = self.is_frozen();
         let Some(version) = self.version.as_mut().filter(|version| !version.awaits_reopening) else {
@@ -165,10 +172,13 @@ impl TaskOrder {
         let completed = match instruction.step {
             Step::Hold => 0,
             _ if version.step < instruction.role_since => {
-                // The promotion has written the replies that callers got to the changelog, so restore them.
-                let mut requests = self.topology.history_plan().journal.request_stores.iter();
-                let has_replies = requests.any(|names| stores.clone().any(|store| names.contains(store)));
-                version.awaits_reopening = has_replies && version.step > 0 && instruction.follows.is_none();
+                // The promotion has written replies and repeated calls to the changelogs, so restore them.
+                let declared = &self.topology.history_plan().journal;
+                let is_written = |store: &Arc<str>| {
+                    let holds_calls = |repeat: &Repeat| matches!(repeat, Repeat::Hold(own) if own == store);
+                    declared.request_stores.as_flattened().contains(store) || declared.repeats.values().any(holds_calls)
+                };
+                version.awaits_reopening = stores.any(is_written) && version.step > 0 && instruction.follows.is_none();
                 logs.wants_reopening |= version.awaits_reopening;
                 instruction.role_since
             }
@@ -230,7 +240,7 @@ impl TaskOrder {
                 .read_position()
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
-            marks.counted = journal.counted_from.map_or(0, |offset| offset + 1);
+            marks.counted = journal.counted.from.map_or(0, |offset| offset + 1);
             if input.feed.is_waiting() {
                 marks.journaled = -1;
             }
