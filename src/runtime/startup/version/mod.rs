@@ -239,12 +239,15 @@ impl Registration {
             if let Some(follows) = &mut stored.follows {
                 follows.tables.retain(|table| own.rows.contains_key(table));
             }
-            let calls = |version: &Version| version.program.paths.clone().map(|paths| (paths.side_effects, paths.unrepeatable));
-if stored.calls_after.is_none() || calls(stored) != calls(own) {
-    stored.calls_after = own.calls_after;
-}
-stored.tombstone_journals.clone_from(&tombstone_journals);
-stored.program = Program {
+            let calls = |version: &Version| {
+                let paths = version.program.paths.clone();
+                paths.map(|paths| (paths.side_effects, paths.unrepeatable))
+            };
+            if stored.calls_after.is_none() || calls(stored) != calls(own) {
+                stored.calls_after = own.calls_after;
+            }
+            stored.tombstone_journals.clone_from(&tombstone_journals);
+            stored.program = Program {
                 corrects: stored.program.corrects || own.program.corrects,
                 ..own.program.clone()
             };
