@@ -174,7 +174,7 @@ fn hostile_records(s: &mut Execution<'_>) -> ChaosResult {
             .violation(format!("{arrived} of {sent} hostile records are in the topic"));
     }
     let dropped = (0..2)
-        .map(|index| count_lines(&app.log(index), "record dropped"))
+        .flat_map(|index| ["record dropped", "timestamp dropped"].map(|text| count_lines(&app.log(index), text)))
         .sum::<usize>();
     s.outcome
         .notes
