@@ -162,7 +162,7 @@ impl Broker {
     pub(crate) fn group(&mut self, job: &Job) -> Result<Group, BoxError> {
         let mut topics = self.topics_of(job)?;
         // The group commits no offsets for these.
-        topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
+        topics.retain(|topic| !topic.ends_with("-changelog") && !topic.contains("-millstream-"));
         // Markers keep the lag of an ordered topic above zero. The command `finish` waits for its records.
         topics.retain(|topic| !topic.contains("-ordered-"));
         topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
