@@ -384,9 +384,9 @@ fn an_undeclared_hold_before_any_part_of_a_cogroup_with_a_ttl_is_reported() {
     for seed in [4_269_197_512_336, 4_269_197_512_477] {
         let tally = run_without_failure(seed..seed + 1);
         assert!(
-            tally.happened.contains_key("edit: declare the hold"),
+            tally.outcomes.contains_key("edit: declare the hold"),
             "{:?}",
-            tally.happened
+            tally.outcomes
         );
     }
 }
