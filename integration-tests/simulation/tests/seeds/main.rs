@@ -392,6 +392,12 @@ fn an_undeclared_hold_before_any_part_of_a_cogroup_with_a_ttl_is_reported() {
 }
 
 #[test]
+fn a_sorted_source_that_restarts_in_a_promotion_takes_no_record_after_its_seal() {
+    let tally = run_without_failure(4_269_197_517_231..4_269_197_517_232);
+    assert!(tally.happened.contains_key("version promoted"));
+}
+
+#[test]
 fn a_start_that_is_cut_off_continues_when_the_faults_end() {
     let tally = run_without_failure(4_269_197_503_281..4_269_197_503_282);
     assert!(tally.happened.contains_key("administration without answer"));

@@ -61,6 +61,8 @@ pub(in crate::task::input) struct Source {
     pub(super) scan: Scan,
     /// During a promotion, the last time that may be processed, or -1 for none.
     pub(super) until: i64,
+    /// Whether the further records belong to the next live version. A sorter may still restore and release earlier ones.
+    pub(super) is_at_seal: bool,
     /// The promise with which a promotion has stopped the partition.
     pub(super) sealed: Stamp,
     /// Whether a late record gets a stamp after `complete` instead of overtaking other records. Its place in the order then

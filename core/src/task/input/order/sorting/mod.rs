@@ -275,7 +275,7 @@ impl Input {
             if let Some(held) = held.filter(|held| held.time() <= watermark || sorter.is_detached) {
                 return Ok(Next::Record(held));
             }
-            let times = match source.until >= 0 {
+            let times = match source.until >= 0 && !source.is_at_seal {
                 true => self.head_times(sorter, graph, task)?,
                 false => None,
             };

@@ -116,6 +116,7 @@ impl TaskOrder {
             let InputOrder::Source(source) = &mut input.order else {
                 continue;
             };
+            source.is_at_seal = false;
             source.until = match instruction.step {
                 Step::Run => i64::MAX,
                 Step::Pause(_) | Step::Hold => -1,
@@ -294,6 +295,7 @@ impl Input {
         };
         let is_sealed = journal.cursor.sealed >= *id && source.until >= 0;
         if is_sealed {
+            source.is_at_seal = true;
             source.complete.reached = source.complete.reached.max(*clock);
         }
         let stops = is_sealed && !holds_earlier_records;
