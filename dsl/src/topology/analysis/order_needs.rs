@@ -38,11 +38,12 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
         Some((tolerance_ms(writer, &nodes[*n], is_reached)?, *n))
     };
     let certain = reached.iter().filter_map(tolerance).min();
+    let checks_keys = writer.event_time.exact
+        && !writer.accepted.contains(&Risk::ArrivalOrder)
+        && certain.is_none_or(|(ms, _)| ms > 0);
     let by_key = reached
         .iter()
-        .find(|n| may_depend_on_order(writer, **n) || passes_disorder_on(writer, **n, &reached));
-    let by_key = by_key.filter(|_| writer.event_time.exact && !writer.accepted.contains(&Risk::ArrivalOrder));
-    let by_key = by_key.filter(|_| certain.is_none_or(|(ms, _)| ms > 0));
+        .find(|n| checks_keys && (may_depend_on_order(writer, **n) || passes_disorder_on(writer, **n, &reached)));
     let topics = nodes[source].source_topics();
     let bound = writer.sort_bounds.get(topics.first()?.name());
     // If no operator needs the order of a sorted source, its output does.
