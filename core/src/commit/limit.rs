@@ -6,8 +6,8 @@
 //! the timeout is 10 s and 5,000 records were committed in the last 10 s, the limit is 1,000 records. Measuring over the
 //! whole timeout averages out the bursts that a quota allows.
 //!
-//! The limit then grows by a fifth with each commit, and falls back to the share when a commit takes over half the
-//! timeout. Faster growth would turn a burst into a delay that exceeds the timeout. After a timeout the limit is one
+//! The limit then grows by a fifth with each commit, and falls back to the share when a commit takes over two thirds
+//! of the timeout. Faster growth would turn a burst into a delay that exceeds the timeout. After a timeout the limit is one
 //! record, and doubles with each commit until it is back at the earlier share.
 //!
 //! Commits can also be slow whatever their size, and then a limit only costs throughput. This *latency* is the time that a
@@ -126,7 +126,7 @@ impl Bound {
         let share = (self.recent_records() / SHARE_DIVISOR).max(1);
         let latency = self.latency.longest();
         let rest = timeout.saturating_sub(latency);
-        let tolerated = latency + rest / 2;
+        let tolerated = (latency + rest / 2).max(timeout * 2 / 3);
         // Two minimal transactions in a row measure the latency directly.
         if duration > tolerated || (commit.is_minimal && previous.duration > tolerated) {
             self.undo.get_or_insert((size.max(previous.size), duration));
@@ -445,6 +445,14 @@ mod tests {
                 assert!(percent >= 50, "{name}: {percent} % in {backlog} commits");
             }
             assert!(percent(&sizes) >= 85, "{name}: {} %", percent(&sizes));
+        }
+    }
+
+    #[test]
+    fn commits_well_within_the_timeout_never_slow_down_even_a_short_backlog() {
+        for seed in 0..30 {
+            let mut latency = random(seed, 2000, 6000);
+            assert_eq!(Thread::new().run(20, |_| latency()), [UNLIMITED_SIZE; 20], "{seed}");
         }
     }
 
