@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use channel::{Channel, RETURN_TIMEOUT};
 use outputs::Outputs;
-use peers::{HEARTBEAT_INTERVAL, Peers};
+use peers::{HEARTBEAT_INTERVAL, Peers, is_awaited};
 use report::{Report, TopicReport};
 pub(super) use upstream::Upstream;
 
@@ -182,7 +182,9 @@ impl ProgressExchange {
         let describe = |(name, input): (&Arc<str>, &Input)| {
             let position = (input.lane.filter(|_| input.writers.is_some())).map(|lane| self.shared.position_of(lane));
             let reads = input.own.iter().map(|own| own.partition);
-            let mut report = TopicReport::new(reads, position.unwrap_or_default(), &self.shared.promises_for(name));
+            let mut promises = self.shared.promises_for(name);
+            promises.retain(|promise| is_awaited(promise, input.writers.as_deref().unwrap_or_default()));
+            let mut report = TopicReport::new(reads, position.unwrap_or_default(), &report::coarsen(promises));
             report.seen_ms = self.shared.unordered_ms(name);
             Some((*self.keys.get(name)?, report))
         };

@@ -65,7 +65,11 @@ impl Peers {
             .into_iter()
             .flat_map(BTreeMap::values)
             .copied();
-        all.filter(|promise| writers.get(usize::from(promise.writer.0)) > Some(&promise.writer.1.into()))
-            .collect()
+        all.filter(|promise| is_awaited(promise, writers)).collect()
     }
+}
+
+/// A task without a partition of the writer's inputs sends nothing, and no reader waits for it.
+pub(super) fn is_awaited(promise: &Promise, writers: &[i32]) -> bool {
+    writers.get(usize::from(promise.writer.0)) > Some(&promise.writer.1.into())
 }

@@ -133,6 +133,19 @@ impl TopicReport {
     }
 }
 
+/// Lowers the promises of a topic's writers so that they form a few runs. A reader waits for the lowest promise, and for the
+/// next higher one only with the records of the slowest writer. A lower promise is always true.
+pub(super) fn coarsen(mut promises: Vec<Promise>) -> Vec<Promise> {
+    let stamps = || promises.iter().map(|promise| promise.stamp);
+    let (lowest, idle_ms) = (stamps().min(), promises.iter().map(|promise| promise.idle_ms).min());
+    let next = stamps().filter(|stamp| Some(*stamp) > lowest).min();
+    for promise in &mut promises {
+        promise.stamp = promise.stamp.min(next.unwrap_or(Stamp::MAX));
+        promise.idle_ms = idle_ms.unwrap_or(-1);
+    }
+    promises
+}
+
 /// Combines consecutive partitions that have the same value.
 fn runs<T: PartialEq>(values: impl Iterator<Item = (u16, T)>) -> Vec<(Run, T)> {
     let mut runs: Vec<(Run, T)> = Vec::new();
@@ -148,6 +161,21 @@ fn runs<T: PartialEq>(values: impl Iterator<Item = (u16, T)>) -> Vec<(Run, T)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_report_stays_short_if_every_writer_has_another_promise() {
+        let promise = |partition: u16| Promise {
+            writer: (0, partition),
+            stamp: Stamp::from_parts(1_000 + i64::from(partition.abs_diff(40)), 1),
+            idle_ms: partition.into(),
+        };
+        let topic = TopicReport::new(0..300, Stamp::default(), &coarsen((0..300).map(promise).collect()));
+        let (slowest, others) = ((0, (1_000, 1), 0), (0, (1_001, 1), 0));
+        assert_eq!(
+            topic.promises,
+            [((0, 39), others), ((40, 40), slowest), ((41, 299), others)]
+        );
+    }
 
     #[test]
     fn the_format_of_a_report_never_changes() {
