@@ -1,18 +1,22 @@
 //! Ends a bounded run. Windows close stage by stage, because the results of one stage are input to the next. An
 //! operator's *stage* is the number of topics between it and the application's input.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::BoxFuture;
 
 use super::KafkaStreams;
 use crate::{
     client::Progress,
+    cluster::Stopwatch,
     error::{Error, ErrorKind, Result},
     runtime::instance::spawn::ThreadControls,
+    versions::internal::service,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Each look at another application opens connections.
+const WRITER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A guard that tells the stream threads to stop closing windows when `finish` returns or is cancelled.
 struct Finishing<'a>(&'a ThreadControls);
@@ -31,15 +35,49 @@ impl KafkaStreams {
     /// Call it after the input has ended, concurrently on every instance. The instance keeps running. Records that
     /// arrive later for the closed windows are late, also after a restart. This call triggers no punctuation.
     ///
+    /// It first waits until each application that `Consumed::written_by` names has processed its input. If that one holds
+    /// results or has a `written_by` itself, it must have been finished too.
+    ///
     /// # Errors
     /// The error that stopped the application, or `Timeout`.
     pub async fn finish(&self, timeout: Duration) -> Result<()> {
         self.finishing(timeout).await
     }
 
+    /// Waits until another application can write no further result for the input that it has now.
+    async fn until_finished(&self, writer: &str, (start, timeout): (&Stopwatch, Duration)) -> Result<()> {
+        loop {
+            let name = writer.to_owned();
+            let find_cause = move |own: &Progress| {
+                let (cluster, _) = own.application();
+                let live = Some(service(&*cluster, &name)?.live).filter(|live| !live.is_empty());
+                let Some(other) = Progress::of_other(cluster, &live.unwrap_or(name))? else {
+                    return Ok(Some("has no committed offsets"));
+                };
+                let remaining = other.remaining()?;
+                Ok(match remaining.records {
+                    0 => (remaining.open_stage < u32::MAX).then_some("has not been finished"),
+                    _ => Some("has unprocessed input"),
+                })
+            };
+            let Some(cause) = self.handle.read_progress((start, timeout), find_cause).await? else {
+                return Ok(());
+            };
+            if start.elapsed() > timeout {
+                let message = format!("the application {writer}, which written_by names, {cause} after {timeout:?}");
+                return Err(Error::new(ErrorKind::Timeout, message)
+                    .advised("call finish() there first, and grant DESCRIBE on its group and input topics"));
+            }
+            tokio::time::sleep(WRITER_POLL_INTERVAL).await;
+        }
+    }
+
     fn finishing(&self, timeout: Duration) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let (start, running) = (&self.handle.throttling()?.stopwatch(), self.handle.running()?);
+            for writer in BTreeSet::from_iter(self.handle.topology()?.order_plan().written_by.values()) {
+                self.until_finished(writer, (start, timeout)).await?;
+            }
             let finishing = Finishing(&running.controls);
             finishing.0.set_finishing(true);
             let mut before = None;
