@@ -133,15 +133,19 @@ impl TopicReport {
     }
 }
 
-/// Lowers the promises of a topic's writers so that they form a few runs. A reader waits for the lowest promise, and for the
-/// next higher one only with the records of the slowest writer. A lower promise is always true.
+/// Lowers the sorted promises of a topic's writers so that they form a few runs. A reader waits for the lowest promise, and
+/// for the next higher one only with a record that has the lowest as its stamp. A lower promise is always true.
 pub(super) fn coarsen(mut promises: Vec<Promise>) -> Vec<Promise> {
     let stamps = || promises.iter().map(|promise| promise.stamp);
-    let (lowest, idle_ms) = (stamps().min(), promises.iter().map(|promise| promise.idle_ms).min());
-    let next = stamps().filter(|stamp| Some(*stamp) > lowest).min();
+    let lowest = stamps().min().unwrap_or_default();
+    let mut limit = stamps().filter(|stamp| *stamp > lowest).min().unwrap_or(lowest);
+    let idle_ms = promises.iter().map(|promise| promise.idle_ms).min().unwrap_or(-1);
     for promise in &mut promises {
-        promise.stamp = promise.stamp.min(next.unwrap_or(Stamp::MAX));
-        promise.idle_ms = idle_ms.unwrap_or(-1);
+        // Idle writers share a promise that is no record's stamp. A blocked reader names the first writer that has it.
+        if promise.stamp == lowest && matches!(lowest.to_parts(), (1.., 0)) {
+            limit = lowest;
+        }
+        (promise.stamp, promise.idle_ms) = (promise.stamp.min(limit), idle_ms);
     }
     promises
 }
@@ -162,18 +166,29 @@ fn runs<T: PartialEq>(values: impl Iterator<Item = (u16, T)>) -> Vec<(Run, T)> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_report_stays_short_if_every_writer_has_another_promise() {
-        let promise = |partition: u16| Promise {
+    fn coarse_runs(stamp_of: impl Fn(u16) -> StampParts) -> Vec<(Run, StampParts)> {
+        let promise = |partition| Promise {
             writer: (0, partition),
-            stamp: Stamp::from_parts(1_000 + i64::from(partition.abs_diff(40)), 1),
+            stamp: Stamp::from_parts(stamp_of(partition).0, stamp_of(partition).1),
             idle_ms: partition.into(),
         };
         let topic = TopicReport::new(0..300, Stamp::default(), &coarsen((0..300).map(promise).collect()));
-        let (slowest, others) = ((0, (1_000, 1), 0), (0, (1_001, 1), 0));
+        Vec::from_iter(topic.promises.into_iter().map(|(run, (_, stamp, _))| (run, stamp)))
+    }
+
+    #[test]
+    fn a_report_stays_short_if_every_writer_has_another_promise() {
         assert_eq!(
-            topic.promises,
-            [((0, 39), others), ((40, 40), slowest), ((41, 299), others)]
+            coarse_runs(|n| (1_000 + i64::from(n.abs_diff(40)), 1)),
+            [((0, 39), (1_001, 1)), ((40, 40), (1_000, 1)), ((41, 299), (1_001, 1))]
+        );
+    }
+
+    #[test]
+    fn a_report_stays_short_if_idle_and_busy_writers_alternate() {
+        assert_eq!(
+            coarse_runs(|n| if n % 3 == 2 { (900, 0) } else { (1_000, n.into()) }),
+            [((0, 1), (1_000, 0)), ((2, 299), (900, 0))]
         );
     }
 
