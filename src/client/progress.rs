@@ -13,7 +13,7 @@ use super::{POLL_INTERVAL, TIMEOUT, markers::MarkerReader, timeout_error};
 use crate::{
     clock::before,
     cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition},
-    dsl::{engine::TopicRef, prelude::OffsetReset, topology::Topology},
+    dsl::{prelude::OffsetReset, topology::Topology},
     error::Result,
     runtime::{
         io::wake::{Park, ThreadWaker},
@@ -21,7 +21,7 @@ use crate::{
         shared::{patterns::Patterns, topology::repartition_topics},
     },
     task::{
-        KnownCounts, Lineage, LogId, Pending, held_records, next_due_time,
+        CommittedMetadata, KnownCounts, Lineage, LogId, Pending, held_records, next_due_time,
         order::{processed_below, time_seen, version::VersionMarks},
     },
 };
@@ -34,7 +34,7 @@ pub(crate) struct Progress {
     topics: BTreeMap<String, u32>,
     /// The input topics that only this application writes.
     repartition_topics: BTreeSet<String>,
-    /// Maps each sub-topology with windows, other time-based operators or `written_by` to the topics that it reads by name.
+    /// Maps each sub-topology with time-based operators, such as windows, to the topics that it reads by name.
     timed_inputs: BTreeMap<u32, Vec<String>>,
     /// Whether the topology is ordered, so that its repartition topics contain ordering markers.
     is_ordered: bool,
@@ -90,9 +90,7 @@ impl Progress {
         for (topic, reset) in &resets {
             start_offsets.extend(start_offsets_of(admin, topic, *reset, now_ms)?);
         }
-        let has_writer = |topic: &TopicRef| topology.order_plan().written_by.contains_key(topic.name());
-        let timed_inputs =
-            (topology.subtopologies().iter()).filter(|s| topology.has_clocks(s) || s.sources.iter().any(has_writer));
+        let timed_inputs = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
         let timed_inputs =
             timed_inputs.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
         Ok(Self {
@@ -114,34 +112,6 @@ impl Progress {
             #[cfg(feature = "http")]
             ui_clients: Mutex::new(None),
         })
-    }
-
-    /// Returns the progress of another exact application, whose inputs are known only from its committed offsets. Returns
-    /// `None` if it has none.
-    pub(crate) fn of_other(cluster: Arc<dyn Cluster>, application_id: &str) -> Result<Option<Self>> {
-        let groups = cluster.group_admin(&format!("{application_id}-progress"))?;
-        let offsets = groups.map(|mut groups| groups.committed(application_id, TIMEOUT));
-        let offsets = offsets.transpose()?.unwrap_or_default();
-        let name = |offset: &OffsetToCommit| offset.partition.topic.to_string();
-        let timed = offsets.iter().filter(|o| Pending::of_offset(&o.metadata).is_some());
-        let prefix = format!("{application_id}-");
-        let is_repartition = |topic: &String| topic.starts_with(&prefix) && topic.ends_with("-repartition");
-        Ok((!offsets.is_empty()).then(|| Self {
-            cluster,
-            application_id: application_id.to_owned(),
-            topics: offsets.iter().map(|offset| (name(offset), 0)).collect(),
-            repartition_topics: offsets.iter().map(name).filter(is_repartition).collect(),
-            timed_inputs: [(0, Vec::from_iter(BTreeSet::from_iter(timed.map(name))))].into(),
-            is_ordered: true,
-            inherited: BTreeSet::new(),
-            patterns: Arc::default(),
-            outputs: BTreeSet::new(),
-            written_topics: Arc::default(),
-            start_offsets: BTreeMap::new(),
-            clients: Mutex::new(None),
-            #[cfg(feature = "http")]
-            ui_clients: Mutex::new(None),
-        }))
     }
 
     pub(crate) fn application(&self) -> (Arc<dyn Cluster>, String) {
@@ -264,6 +234,10 @@ impl Progress {
         }
         Ok(Remaining {
             max_fetched_ms: offsets.iter().filter_map(|o| time_seen(&o.metadata)).max(),
+            max_processed_ms: (offsets
+                .iter()
+                .map(|o| CommittedMetadata::decode(&o.metadata).partition_time))
+            .max(),
             next_due: offsets.iter().filter_map(|o| next_due_time(&o.metadata)).min(),
             records: (lag + held).max(pending.iter().any(|pending| pending.is_due).into()),
             open_stage: pending
@@ -312,6 +286,8 @@ pub(crate) struct Remaining {
     pub(crate) open_stage: u32,
     /// The highest input timestamp that any task has fetched, if the topology is ordered.
     pub(crate) max_fetched_ms: Option<i64>,
+    /// The highest timestamp that any task has processed.
+    pub(crate) max_processed_ms: Option<i64>,
     /// A lower bound for the time of the next timer, expiry or window close, if the topology is ordered.
     pub(crate) next_due: Option<i64>,
 }

@@ -1,22 +1,27 @@
 //! Ends a bounded run. Windows close stage by stage, because the results of one stage are input to the next. An
 //! operator's *stage* is the number of topics between it and the application's input.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 
 use super::KafkaStreams;
 use crate::{
     client::Progress,
-    cluster::Stopwatch,
+    cluster::{self, Admin, Stopwatch},
     error::{Error, ErrorKind, Result},
-    runtime::instance::spawn::ThreadControls,
-    versions::internal::service,
+    runtime::{
+        instance::spawn::{ThreadControls, blocking},
+        restore::horizon::{Chain, Finished},
+    },
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Each look at another application opens connections.
-const WRITER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Each check of the other applications of a chain opens connections.
+const CHAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The start and the timeout of a call.
+type Wait<'a> = (&'a Stopwatch, Duration);
 
 /// A guard that tells the stream threads to stop closing windows when `finish` returns or is cancelled.
 struct Finishing<'a>(&'a ThreadControls);
@@ -35,8 +40,8 @@ impl KafkaStreams {
     /// Call it after the input has ended, concurrently on every instance. The instance keeps running. Records that
     /// arrive later for the closed windows are late, also after a restart. This call triggers no punctuation.
     ///
-    /// It first waits until each application that `Consumed::written_by` names has processed its input. If that one holds
-    /// results or has a `written_by` itself, it must have been finished too.
+    /// With `Consumed::written_by`, it first waits until `finish` has succeeded in that application, and no input has followed
+    /// there or further up the chain. An exact application writes that fact to `APP-millstream-progress`.
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout`.
@@ -44,51 +49,46 @@ impl KafkaStreams {
         self.finishing(timeout).await
     }
 
-    /// Waits until another application can write no further result for the input that it has now.
-    async fn until_finished(&self, writer: &str, (start, timeout): (&Stopwatch, Duration)) -> Result<()> {
-        loop {
-            let name = writer.to_owned();
-            let find_cause = move |own: &Progress| {
-                let (cluster, _) = own.application();
-                let live = Some(service(&*cluster, &name)?.live).filter(|live| !live.is_empty());
-                let Some(other) = Progress::of_other(cluster, &live.unwrap_or(name))? else {
-                    return Ok(Some("has no committed offsets"));
-                };
-                let remaining = other.remaining()?;
-                Ok(match remaining.records {
-                    0 => (remaining.open_stage < u32::MAX).then_some("has not been finished"),
-                    _ => Some("has unprocessed input"),
-                })
-            };
-            let Some(cause) = self.handle.read_progress((start, timeout), find_cause).await? else {
-                return Ok(());
-            };
-            if start.elapsed() > timeout {
-                let message = format!("the application {writer}, which written_by names, {cause} after {timeout:?}");
-                return Err(Error::new(ErrorKind::Timeout, message)
-                    .advised("call finish() there first, and grant DESCRIBE on its group and input topics"));
-            }
-            tokio::time::sleep(WRITER_POLL_INTERVAL).await;
-        }
-    }
-
     fn finishing(&self, timeout: Duration) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let (start, running) = (&self.handle.throttling()?.stopwatch(), self.handle.running()?);
-            for writer in BTreeSet::from_iter(self.handle.topology()?.order_plan().written_by.values()) {
-                self.until_finished(writer, (start, timeout)).await?;
-            }
+            let chain = Arc::new(Chain {
+                cluster: running.progress.application().0,
+                config: running.config.clone(),
+                topology: self.handle.topology()?.clone(),
+                horizon: running.controls.horizon.clone(),
+            });
+            let writers = self.until_writers_finished(&chain, (start, timeout)).await?;
             let finishing = Finishing(&running.controls);
             finishing.0.set_finishing(true);
-            let mut before = None;
+            // The clock of a single topology would also include the records that the writers have dropped.
+            let writers_ms = Some(writers.time_ms).filter(|time| *time > 0);
+            (writers_ms.iter()).for_each(|time| chain.horizon.observe_time(*time, running.clock.now().wall_ms));
+            let is_followed = chain.can_be_followed() && !running.role.iter().any(|role| role.is_follower());
+            let (mut before, mut finished) = (None, None);
             loop {
+                if is_followed && before == Some(u32::MAX) {
+                    let writers = writers.clone();
+                    let describe = move |chain: &Chain, admin: &mut dyn Admin| chain.describe(admin, &writers);
+                    finished = Some(self.on_chain(&chain, (start, timeout), describe).await);
+                }
                 self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
-                let remaining_work = self.handle.read_progress((start, timeout), Progress::remaining).await?;
-                let stage = (remaining_work.records == 0).then_some(remaining_work.open_stage);
+                let left = self.handle.read_progress((start, timeout), Progress::remaining).await?;
+                let is_due = left.next_due.zip(writers_ms).is_some_and(|(due, time)| due <= time);
+                let stage = (left.records == 0 && !is_due).then_some(left.open_stage);
                 // `stage` is the first stage with open windows, or `u32::MAX` if all are closed. Act only if two polls in a
                 // row agree, because committed offsets can become visible before the output of their transaction.
                 match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
-                    Some(u32::MAX) => return Ok(()),
+                    Some(u32::MAX) => {
+                        let now_ms = running.clock.now().wall_ms;
+                        let time_ms = left
+                            .max_fetched_ms
+                            .or(left.max_processed_ms.filter(|time| *time <= now_ms));
+                        if let Some(finished) = finished {
+                            self.report_finish(&chain, finished, time_ms.unwrap_or(-1)).await;
+                        }
+                        return Ok(());
+                    }
                     Some(stage) => finishing.0.finish_stages(stage + 1),
                     None => {}
                 }
@@ -101,5 +101,48 @@ impl KafkaStreams {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
+    }
+
+    async fn until_writers_finished(&self, chain: &Arc<Chain>, (start, timeout): Wait<'_>) -> Result<Finished> {
+        if chain.topology.order_plan().written_by.is_empty() {
+            return Ok(Finished::default());
+        }
+        loop {
+            match self.on_chain(chain, (start, timeout), Chain::writers).await? {
+                Ok(finished) => return Ok(finished),
+                Err(cause) if start.elapsed() > timeout => {
+                    let message = format!("results may still follow after {timeout:?}, because {cause}");
+                    return Err(Error::new(ErrorKind::Timeout, message).advised(
+                        "check the ID in written_by, and call finish() on every earlier application of the chain",
+                    ));
+                }
+                Err(_) => tokio::time::sleep(CHAIN_POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// A failure is only logged, because the application's own results are complete. A reader's `finish` then times out.
+    async fn report_finish(&self, chain: &Arc<Chain>, finished: Result<Finished>, time_ms: i64) {
+        let chain = chain.clone();
+        let reported = blocking(move || {
+            let mut finished = finished?;
+            finished.time_ms = finished.time_ms.max(time_ms);
+            Ok(chain.report(chain.admin()?.as_mut(), finished)?)
+        });
+        if let Err(error) = reported.await {
+            tracing::warn!(%error, "could not write to the progress topic, so an application with written_by cannot finish");
+        }
+    }
+
+    /// Runs a blocking call, and retries it while a leader moves.
+    async fn on_chain<T: Send + 'static>(
+        &self,
+        chain: &Arc<Chain>,
+        wait: Wait<'_>,
+        call: impl FnOnce(&Chain, &mut dyn Admin) -> cluster::Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let chain = chain.clone();
+        let call = move |_: &Progress| Ok(call(&chain, chain.admin()?.as_mut())?);
+        self.handle.read_progress(wait, call).await
     }
 }

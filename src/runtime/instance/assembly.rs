@@ -66,7 +66,7 @@ pub(crate) struct Assembly {
     pub(crate) blueprint: Arc<Blueprint>,
     pub(crate) client_id: String,
     control: ControlHandle,
-    updater: UpdaterHandle,
+    pub(super) updater: UpdaterHandle,
     globals: Arc<Globals>,
 }
 

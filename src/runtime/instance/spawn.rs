@@ -21,7 +21,7 @@ use crate::{
         Next,
         connect::ConnectorRunner,
         io::wake::{Park, ThreadWaker},
-        restore::globals::GlobalRunner,
+        restore::{globals::GlobalRunner, horizon::SharedHorizon},
         shared::{
             blueprint::Blueprint,
             link::{ControlHandle, ToControl},
@@ -38,6 +38,7 @@ pub(crate) struct ThreadControls {
     wakers: Wakers,
     stop: Arc<StopFlags>,
     handover: Option<ControlHandle>,
+    pub(crate) horizon: Arc<SharedHorizon>,
 }
 
 /// The wakers of the stream threads, by index.
@@ -49,6 +50,7 @@ impl ThreadControls {
             wakers: Wakers::default(),
             stop: assembly.blueprint.stop.clone(),
             handover: assembly.handover(),
+            horizon: assembly.updater.horizon.clone(),
         }
     }
 

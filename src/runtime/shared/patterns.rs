@@ -22,7 +22,7 @@ struct Pattern {
 }
 
 /// The patterns of a topology, and the topics that they exclude.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Patterns {
     patterns: Vec<Pattern>,
     /// Topics that no pattern matches: those that are read by name, Kafka's internal topics and the manifest topic.

@@ -286,35 +286,6 @@ async fn skipped_updates_are_known_beyond_a_copy_and_finish_does_not_release_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn finish_waits_until_every_earlier_application_has_finished() {
-    let chain = Chain::new();
-    chain.cluster.create_topics(&["totals"], 4).unwrap();
-    let builder = StreamsBuilder::exact();
-    let ranks = builder.stream(Consumed::<String, i64>::from("ranks").written_by("reader"));
-    let windows = ranks.group_by_key().windowed_by(TimeWindows::of(hours(1)));
-    let totals = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
-    totals.select_key(|window, _| window.key.clone()).to("totals");
-    let last = running_app(chain.app("last"), &chain.cluster, builder.build().unwrap()).await;
-    let reader = chain.start_reader("scorer").await;
-    chain.pay(0..100);
-    let scorer = chain.start_scorer(chain.app("scorer"), StreamsBuilder::exact()).await;
-    chain.assert_sorted(100).await;
-    close(scorer).await;
-    chain.pay(100..200);
-    for (app, cause) in [
-        (&reader, "scorer, which written_by names, has unprocessed input"),
-        (&last, "reader, which written_by names, has not been finished"),
-    ] {
-        let error = app.finish(seconds(1)).await.unwrap_err().to_string();
-        assert!(error.contains(cause), "{error}");
-    }
-    assert_eq!(chain.read("totals"), [0; 0]);
-    close(chain.start_scorer(chain.app("scorer"), StreamsBuilder::exact()).await).await;
-    tokio::try_join!(last.finish(TIMEOUT), reader.finish(TIMEOUT)).unwrap();
-    assert_eq!(chain.read("totals"), [200]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn results_that_a_shorter_grace_period_releases_are_not_late() {
     let chain = Chain::new();
     let start_scorer = async |grace| {

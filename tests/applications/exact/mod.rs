@@ -11,6 +11,7 @@ mod disorder;
 mod empty_rows;
 mod exceptions;
 mod failover;
+mod finished_chains;
 mod foreign_joins;
 mod handover;
 mod implied;

@@ -1,6 +1,6 @@
 //! The progress topic and back-pressure: costs stay in proportion to the job, and no fault of the topic changes a result.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use millstream::{
     cluster::{
@@ -108,6 +108,20 @@ async fn until_both_write(apps: [&KafkaStreams; 2], tasks_each: usize) {
             .count()
     };
     until("the tasks are balanced", || apps.map(writers) == [tasks_each; 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_promises_of_removed_threads_hold_nothing() {
+    let shop = Shop::new(MANY);
+    let app = shop.start("a").await;
+    for (round, threads) in (0..).zip([3, 2, 1]) {
+        app.handle().set_stream_threads(threads).unwrap();
+        let tasks = || app.metrics_handle().report().tasks;
+        let are_spread = || BTreeSet::from_iter(tasks().iter().map(|task| task.thread)).len() == threads;
+        until("the tasks have moved", || are_spread() && app.handle().is_ready()).await;
+        shop.pay(200 * round..200 * (round + 1), 1);
+        shop.assert_sorted(200 * (round + 1)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

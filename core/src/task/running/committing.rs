@@ -102,7 +102,7 @@ impl Task {
     /// a *signature* to its metadata: a number that identifies the commit, so that an unknown outcome can be resolved.
     pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let common = OffsetMetadata {
-            work: self.time.report_work(&self.inputs, &self.ops),
+            work: self.time.report_work(&self.ops),
             keys_checked: self.keys_checked,
             by_input: self.by_input,
             ..OffsetMetadata::default()

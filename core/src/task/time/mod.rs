@@ -51,8 +51,6 @@ pub struct TaskTime {
     reported: Option<Pending>,
     /// The lowest due time of those offsets.
     reported_due: Option<i64>,
-    /// The sum of the inputs' offsets when `finish` was last called.
-    finished_at: Option<i64>,
     /// The value of `rewind_stream_time` that has already been applied.
     rewound: Option<i64>,
     clock_log: ClockLog,
@@ -122,7 +120,6 @@ impl TaskTime {
         let reported = |input: &Input| input.metadata().work.pending;
         let first = inputs.first().and_then(reported);
         self.reported = first.filter(|_| inputs.iter().all(|input| reported(input) == first));
-        self.finished_at = (self.reported.filter(|pending| pending.open_stage > 0)).map(|_| offset_sum(inputs));
         // `until_caught_up` waits while the committed `is_due` is set. Update that flag even if no record arrives.
         if inputs.iter().filter_map(reported).any(|pending| pending.is_due) {
             ops.dirty = true;
@@ -188,24 +185,9 @@ impl TaskTime {
         Ok(())
     }
 
-    /// A source with `written_by` counts as an open window until `finish` has waited for its writer. The next application of
-    /// the chain thus knows whether more can follow.
-    fn pending(&self, inputs: &[Input], graph: &TaskGraph) -> Option<Pending> {
-        let pending = Pending::of_graph(graph);
-        if !inputs.iter().any(Input::follows_writer) {
-            return pending;
-        }
-        let open_stage = match self.finished_at == Some(offset_sum(inputs)) {
-            true => pending.map_or(u32::MAX, |pending| pending.open_stage),
-            false => 0,
-        };
-        let is_due = pending.is_some_and(|pending| pending.is_due);
-        Some(Pending { is_due, open_stage })
-    }
-
     /// Returns the unfinished work for the metadata of a commit.
-    pub(super) fn report_work(&mut self, inputs: &[Input], ops: &Operators) -> UnfinishedWork {
-        let pending = self.pending(inputs, &ops.graph);
+    pub(super) fn report_work(&mut self, ops: &Operators) -> UnfinishedWork {
+        let pending = Pending::of_graph(&ops.graph);
         if ops.dirty || pending.is_some_and(|pending| pending.is_due) {
             self.reported = pending;
         }
@@ -256,9 +238,6 @@ impl TaskTime {
         let latest = wall_ms.saturating_sub(self.delay_ms.unwrap_or(0));
         let times: Vec<i64> = self.sources.iter().map(|time| latest.min(*time)).collect();
         let worked = ops.graph.clocks().advance_time(&times, finished, &mut has_time);
-        if finished > 0 {
-            self.finished_at = Some(offset_sum(inputs));
-        }
         let is_awaited = finished > 0 || self.reported.is_some_and(|pending| pending.is_due);
         // `until_caught_up` waits for the committed due time. After that time, commit even if no work was due.
         let has_passed = self
@@ -266,16 +245,12 @@ impl TaskTime {
             .is_some_and(|reported| ops.graph.clocks().next_due_time().is_none_or(|due| due > reported));
         if worked.map_err(|e| ops.failure(*e))?
             || has_passed
-            || (is_awaited && self.reported != self.pending(inputs, &ops.graph))
+            || (is_awaited && self.reported != Pending::of_graph(&ops.graph))
         {
             ops.dirty = true;
         }
         Ok(())
     }
-}
-
-fn offset_sum(inputs: &[Input]) -> i64 {
-    inputs.iter().filter_map(Input::processed_to).fold(0, i64::wrapping_add)
 }
 
 /// Returns how many input records the async operators hold, because their results have not been forwarded.

@@ -26,6 +26,7 @@ use std::{
 use delayed::DelayedTopics;
 use layout::Layout;
 use max_delay::MaxDelay;
+pub(crate) use progress::{Chain, Finished};
 use progress::{ProgressExchange, Upstream};
 pub(crate) use shared::SharedHorizon;
 use shared::{Horizons, Progress};
@@ -145,6 +146,7 @@ impl HorizonTracker {
         if !is_dormant {
             shared.activate();
         }
+        let upstream = Upstream::all(b, client_id, &shared, &waker)?;
         let unordered = topics.iter().filter(|(_, topic)| plan.lane_of(topic).is_none());
         let delay = b.topology.event_time().producer_delay();
         let delayed = |topic: &TopicRef| DelayedTopics::new([(topic.name().to_string(), delay)].into_iter());
@@ -161,7 +163,7 @@ impl HorizonTracker {
                     .map(|(topic, bound)| (topic.to_string(), *bound)),
             ),
             unordered: Vec::from_iter(unordered.map(|(_, topic)| (topic.name().clone(), delayed(topic)))),
-            upstream: Upstream::all(b, client_id, &waker)?,
+            upstream,
             dormant_until: is_dormant.then_some(Duration::ZERO),
             by_topic: BTreeMap::new(),
             group: b
@@ -232,6 +234,10 @@ impl HorizonTracker {
             Next::WaitUntil(at) if progress.has_unchecked_reports() => Next::WaitUntil(at.min(self.promises_at)),
             next => next,
         }
+    }
+
+    pub(in crate::runtime) fn has_upstream(&self) -> bool {
+        !self.upstream.is_empty()
     }
 
     /// Returns when to look again, while the tracker is dormant.

@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use super::progress::Finished;
 use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition, Waker},
@@ -106,6 +107,8 @@ pub(crate) struct SharedHorizon {
     is_awaited: AtomicBool,
     /// Whether a task needs newer end offsets to find out if a partition is idle.
     needs_lookup: AtomicBool,
+    /// The last `finish` of each application that `written_by` names.
+    finished: Mutex<BTreeMap<Arc<str>, Finished>>,
     /// The stream threads, by index.
     threads: Mutex<BTreeMap<usize, ThreadProgress>>,
 }
@@ -124,6 +127,7 @@ impl SharedHorizon {
             tracker,
             is_awaited: AtomicBool::new(false),
             needs_lookup: AtomicBool::new(false),
+            finished: Mutex::default(),
             threads: Mutex::default(),
         }
     }
@@ -204,15 +208,25 @@ impl SharedHorizon {
         self.has_new_promises.swap(false, SeqCst)
     }
 
-    pub(super) fn promises_for(&self, topic: &Arc<str>) -> Vec<Promise> {
-        let threads = self.threads();
-        let all = threads.values().flat_map(|thread| &thread.promises);
-        let mut promises = Vec::from_iter(all.filter(|(own, _)| own == topic).map(|(_, promise)| *promise));
-        promises.sort_unstable();
-        promises
+    pub(super) fn promises_by_thread(&self, topic: &Arc<str>) -> Vec<Vec<Promise>> {
+        let of_topic = |thread: &ThreadProgress| {
+            let promises = thread.promises.iter().filter(|(own, _)| own == topic);
+            promises.map(|(_, promise)| *promise).collect()
+        };
+        self.threads().values().map(of_topic).collect()
     }
 
-    pub(in crate::runtime) fn observe_time(&self, time: i64, wall_ms: i64) {
+    pub(super) fn set_finished(&self, application: Arc<str>, finished: Finished) {
+        let mut all = self.finished.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(application, finished);
+    }
+
+    pub(super) fn finished(&self, application: &str) -> Option<Finished> {
+        let all = self.finished.lock().unwrap_or_else(PoisonError::into_inner);
+        all.get(application).cloned()
+    }
+
+    pub(crate) fn observe_time(&self, time: i64, wall_ms: i64) {
         if time <= wall_ms || !self.defers_future_times.load(SeqCst) {
             return self.advance_to(time);
         }

@@ -262,9 +262,12 @@ impl StateUpdater {
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
-        // The horizon tracker also detects the end of a warm start, so during a warm start it runs even without tasks.
+        // An instance without tasks may still wait for the end of a warm start, or of another application's input.
         if let Some(horizon) = &mut parts.horizon
-            && (self.has_opened_task || !self.tasks.is_empty() || parts.state.awaits_history())
+            && (self.has_opened_task
+                || !self.tasks.is_empty()
+                || parts.state.awaits_history()
+                || horizon.has_upstream())
         {
             next = earlier_wakeup(next, horizon.step(parts.admin.as_mut(), now));
         }

@@ -100,7 +100,6 @@ pub(super) fn acls(cx: Context<'_>, plan: &Plan) -> Vec<Acl> {
         );
         acls.require(TOPICS, &prefix, "READ", purpose);
         acls.offer(TOPIC, &progress_topic(other), "CREATE", purpose);
-        acls.offer(GROUP, other, "DESCRIBE", "waiting for that application in finish()");
     }
     acls.0
 }

@@ -37,6 +37,11 @@ impl InputOrder {
         }
     }
 
+    /// Returns whether the source has `Consumed::written_by`.
+    pub(in crate::task::input) fn follows_writer(&self) -> bool {
+        matches!(self, Self::Source(source) if source.follows_writer)
+    }
+
     pub(super) fn idle_time(&mut self) -> i64 {
         match self {
             Self::Unordered => -1,
@@ -106,11 +111,6 @@ impl InputOrder {
 }
 
 impl Input {
-    /// Returns whether the source has `Consumed::written_by`.
-    pub(crate) fn follows_writer(&self) -> bool {
-        matches!(&self.order, InputOrder::Source(source) if source.follows_writer)
-    }
-
     pub(in crate::task::input) fn has_room(&self, limit: usize) -> bool {
         match &self.order {
             // A blocked merge keeps fetching beyond the limit. It waits for an upstream task to report progress, and

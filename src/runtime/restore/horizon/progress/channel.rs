@@ -93,14 +93,21 @@ impl Channel {
     pub(super) fn send(&mut self, report: Report, now: Duration) -> Result<()> {
         (self.phase, self.sent_at, self.throttled) = (Phase::Sending, now, self.delays.throttled());
         let sender = self.sender;
-        let value = serde_json::to_vec(&Report { sender, ..report });
-        let value = value.map_err(|error| ClusterError::new(ErrorClass::Fatal, 0, error.to_string()))?;
-        let topic = self.producer.topic(&self.reader.partition.topic)?;
-        self.producer.partition_count(topic)?;
-        // With a key, a topic that an administrator has made compacted works too.
-        let key = sender.to_string();
-        self.producer
-            .send(&ProducerRecord::new(topic, 0, Some(key.as_bytes()), Some(&value)))?;
+        write(
+            self.producer.as_mut(),
+            &self.reader.partition.topic,
+            &Report { sender, ..report },
+        )?;
         unless_retriable(self.producer.poll_flush()).map(drop)
     }
+}
+
+pub(super) fn write(producer: &mut dyn Producer, topic: &str, report: &Report) -> Result<()> {
+    let value = serde_json::to_vec(report);
+    let value = value.map_err(|error| ClusterError::new(ErrorClass::Fatal, 0, error.to_string()))?;
+    let topic = producer.topic(topic)?;
+    producer.partition_count(topic)?;
+    // With a key, a topic that an administrator has made compacted works too.
+    let key = report.sender.to_string();
+    (producer.send(&ProducerRecord::new(topic, 0, Some(key.as_bytes()), Some(&value)))).map(drop)
 }

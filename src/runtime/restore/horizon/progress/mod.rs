@@ -6,6 +6,7 @@
 //! instances need not agree on one, and a lost report only delays results.
 
 mod channel;
+mod finish;
 mod outputs;
 mod peers;
 mod reader;
@@ -15,6 +16,7 @@ mod upstream;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use channel::{Channel, RETURN_TIMEOUT};
+pub(crate) use finish::{Chain, Finished};
 use outputs::Outputs;
 use peers::{HEARTBEAT_INTERVAL, Peers, is_awaited};
 use report::{Report, TopicReport};
@@ -182,9 +184,19 @@ impl ProgressExchange {
         let describe = |(name, input): (&Arc<str>, &Input)| {
             let position = (input.lane.filter(|_| input.writers.is_some())).map(|lane| self.shared.position_of(lane));
             let reads = input.own.iter().map(|own| own.partition);
-            let mut promises = self.shared.promises_for(name);
-            promises.retain(|promise| is_awaited(promise, input.writers.as_deref().unwrap_or_default()));
-            let mut report = TopicReport::new(reads, position.unwrap_or_default(), &report::coarsen(promises));
+            // A thread that has lost its tasks keeps their last promises, which must not lower those of other threads.
+            let promises = self
+                .shared
+                .promises_by_thread(name)
+                .into_iter()
+                .flat_map(|mut promises| {
+                    promises.retain(|promise| is_awaited(promise, input.writers.as_deref().unwrap_or_default()));
+                    promises.sort_unstable();
+                    report::coarsen(promises)
+                });
+            let mut promises = Vec::from_iter(promises);
+            promises.sort_unstable();
+            let mut report = TopicReport::new(reads, position.unwrap_or_default(), &promises);
             report.seen_ms = self.shared.unordered_ms(name);
             Some((*self.keys.get(name)?, report))
         };

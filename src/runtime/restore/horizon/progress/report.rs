@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::REQUEST_TIMEOUT;
+use super::{super::REQUEST_TIMEOUT, finish::Finished};
 use crate::{
     cluster::{Admin, Result, TopicId},
     dsl::{engine::Stamp, fnv::hash64},
@@ -25,6 +25,8 @@ pub(super) struct Report {
     /// The input topics and the output topics, by their [`keys`].
     pub(super) topics: BTreeMap<u64, TopicReport>,
     pub(super) outputs: BTreeMap<u64, OutputReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) finished: Option<Finished>,
 }
 
 impl Report {
@@ -33,6 +35,7 @@ impl Report {
         seen_ms: -1,
         topics: BTreeMap::new(),
         outputs: BTreeMap::new(),
+        finished: None,
     };
 }
 
@@ -133,7 +136,7 @@ impl TopicReport {
     }
 }
 
-/// Lowers the sorted promises of a topic's writers so that they form a few runs. A reader waits for the lowest promise, and
+/// Lowers the sorted promises of a thread's writers of a topic so that they form a few runs. A reader waits for the lowest promise, and
 /// for the next higher one only with a record that has the lowest as its stamp. A lower promise is always true.
 pub(super) fn coarsen(mut promises: Vec<Promise>) -> Vec<Promise> {
     let stamps = || promises.iter().map(|promise| promise.stamp);
@@ -206,6 +209,7 @@ mod tests {
             seen_ms: 9,
             topics: [(3, topic)].into(),
             outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)], 2, false).unwrap())].into(),
+            finished: None,
         };
         let text = concat!(
             r#"{"sender":8,"seen_ms":9,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,

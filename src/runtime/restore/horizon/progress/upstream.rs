@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 use serde::Deserialize;
 
 use super::{
-    super::{REFRESH_INTERVAL, REQUEST_TIMEOUT},
+    super::{REFRESH_INTERVAL, REQUEST_TIMEOUT, SharedHorizon},
     peers::EXPIRY,
     reader::Reader,
     report::{self, OutputReport, Report},
@@ -80,6 +80,9 @@ impl Output {
 
 pub(in crate::runtime::restore::horizon) struct Upstream {
     b: Arc<Blueprint>,
+    /// The application ID in `written_by`.
+    name: Arc<str>,
+    shared: Arc<SharedHorizon>,
     client_id: String,
     waker: Arc<dyn Waker>,
     cluster_id: Option<String>,
@@ -103,6 +106,7 @@ impl Upstream {
     pub(in crate::runtime::restore::horizon) fn all(
         b: &Arc<Blueprint>,
         client_id: &str,
+        shared: &Arc<SharedHorizon>,
         waker: &Arc<dyn Waker>,
     ) -> error::Result<Vec<Self>> {
         let mut outputs = BTreeMap::<_, BTreeMap<_, _>>::new();
@@ -121,6 +125,8 @@ impl Upstream {
         }
         let follow = |(application, outputs): (&Arc<str>, _)| Self {
             b: b.clone(),
+            name: application.clone(),
+            shared: shared.clone(),
             client_id: format!("{client_id}-upstream"),
             waker: waker.clone(),
             cluster_id: None,
@@ -187,6 +193,12 @@ impl Upstream {
                 if let Some(known) = report.outputs.get(&output.key).or(report.outputs.get(&dynamic)) {
                     output.add(known);
                 }
+            }
+            if let Some(finished) = &report.finished
+                && (self.outputs.values())
+                    .all(|own| finished.outputs.iter().any(|key| [own.key, dynamic].contains(key)))
+            {
+                self.shared.set_finished(self.name.clone(), finished.clone());
             }
         }
         if !reports.is_empty() {
