@@ -54,8 +54,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between two horizons. Each costs a request to every broker and a promise from every idle task.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Each horizon makes every idle source task commit its offset, so a large topology has longer intervals between them.
-const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(4);
-const MAX_INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(5);
+const MAX_INTERVAL: Duration = Duration::from_millis(1_500);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -377,7 +377,7 @@ impl HorizonTracker {
         let interval = INTERVAL_PER_PARTITION * sources.map(|input| input.partitions.unsigned_abs()).sum();
         match self.max_delay.is_short() {
             true => Duration::ZERO,
-            false => interval.min(self.max_delay.get()).min(MAX_INTERVAL),
+            false => interval.min(self.max_delay.get().saturating_mul(2)).min(MAX_INTERVAL),
         }
     }
 
