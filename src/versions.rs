@@ -25,8 +25,7 @@ pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
 ///   dropped counts as a new request.
 /// - Output tables get the rows of the new version, and tombstones for the keys that it lacks. Rows for which it lacks
 ///   input stay unchanged. So do tables that `to_dynamic` or a skipped async call writes.
-/// - With another grace period, each final result of a window is written once. So is each result of a stream-table
-///   join whose grace period is shorter.
+/// - With another grace period, join window, TTL or emit strategy, each result that both programs have is written once.
 ///
 /// A promotion that is not known to be exact is rejected, unless you call [`accept_doubt`](Self::accept_doubt) or
 /// [`accept_incomplete`](Self::accept_incomplete).

@@ -169,7 +169,7 @@ fn verdicts(new: &Program, switch: &Switch) -> Vec<String> {
         let how = match (plan.cuts.get(output), known_from) {
             (_, Some(time @ 1..)) => format!("; rows from before {} may stay as they are", format_time(time)),
             (_, Some(_)) => String::new(),
-            (Some(cut), _) if cut.clock > switch.clock => {
+            (Some(cut), _) if cut.written_until() > switch.clock => {
                 "; results that have been written are not repeated".to_owned()
             }
             (Some(_), _) => format!("; the results that {} still holds are written", switch.from),

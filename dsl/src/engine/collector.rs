@@ -3,7 +3,7 @@
 //! In a topology with ordered repartition, each output record has a *stamp*, which is its position in the time order.
 //! The record also belongs to a *lane*, which is the group of inputs that caused it. A task sends *promises* to the
 //! downstream tasks. A promise is a lower bound for the stamps of the task's future output.
-use millstream_state::Headers;
+use millstream_state::{Headers, StoreIndex};
 
 use super::BoxError;
 use super::Stamp;
@@ -56,10 +56,21 @@ pub trait Collector {
     /// Sets the stamp and the lane of the following output, for example before the result of an async call.
     #[doc(hidden)]
     fn set_stamp(&self, _stamp: (Stamp, usize)) {}
-    /// Keeps the input of a call that a follower skips. `None` records that it could not be serialized.
+    /// Keeps the input of a call that a follower skips. `None` records that it could not be serialized. The input
+    /// must fit into the changelog of `store`, where a promotion may have to write it.
     #[doc(hidden)]
-    fn withhold_call(&self, _operator: &str, _input: Option<&[u8]>) -> Result<(), CollectorError> {
+    fn withhold_call(
+        &self,
+        _operator: &str,
+        _store: Option<StoreIndex>,
+        _input: Option<&[u8]>,
+    ) -> Result<(), CollectorError> {
         Ok(())
+    }
+    /// Sets the [distance](super::following::DELAYED) of the following output, and returns the previous one.
+    #[doc(hidden)]
+    fn replace_distance(&self, _distance: Option<i64>) -> Option<i64> {
+        None
     }
 }
 

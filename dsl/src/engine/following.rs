@@ -1,7 +1,11 @@
 //! What operators need to know in a *follower*, a version of a service that processes the journal of another one.
-use std::{cell::Cell, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    sync::Arc,
+};
 
-use millstream_state::Headers;
+use millstream_state::{Headers, StoreIndex};
 
 use super::{
     Around, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph,
@@ -11,8 +15,11 @@ use crate::serde::SerdeError;
 
 /// In the journal entry of a retry, the Kafka timestamp of the first attempt, as eight big-endian bytes.
 pub const FIRST_ATTEMPT: &str = "millstream.first-attempt";
-/// In a dead letter whose source record is in a journal, `TOPIC:PARTITION:OFFSET` of that record. A replay keeps it.
-const JOURNALED: &str = "millstream.journaled";
+/// In a dead letter whose source record is in a journal, `TOPIC:PARTITION:OFFSET:VERSION` of the failure. A replay keeps it.
+pub const JOURNALED: &str = "millstream.journaled";
+/// The *distance* of a result that waits for a clock: an unmatched or buffered record of a join, or the expiry of a row.
+/// That of a match is the timestamp of its right record minus that of its left.
+pub const DELAYED: i64 = i64::MAX;
 
 pub(crate) fn first_attempt_time(headers: &Headers) -> Option<i64> {
     let bytes = headers.last(FIRST_ATTEMPT)?.value?;
@@ -33,6 +40,9 @@ pub enum Correction<V> {
 
 /// A correction of serialized records.
 pub type RawCorrector = Arc<dyn Fn(&RawRecord<'_>) -> Result<Correction<Option<Vec<u8>>>, SerdeError> + Send + Sync>;
+
+/// Returns the event time of a serialized record, given the time of its partition, unless the record is null or unreadable.
+pub type RawExtractor = Arc<dyn Fn(&RawRecord<'_>, i64) -> Option<i64> + Send + Sync>;
 
 /// How a forced promotion makes a call that the follower has withheld.
 #[derive(Clone)]
@@ -55,11 +65,41 @@ pub(crate) struct Following {
     /// If the current source record is a retry, the Kafka timestamp of its first attempt.
     pub(crate) first_attempt_ms: Cell<Option<i64>>,
     pub(super) has_failed: Cell<bool>,
+    /// By store, the timestamp up to which the previous live version has released its records.
+    released: RefCell<BTreeMap<String, i64>>,
+    has_released: Cell<bool>,
 }
 
 impl TaskContext {
-    pub(crate) fn withhold_call(&self, operator: &Arc<str>, input: Option<&[u8]>) -> ProcessResult {
-        let withheld = self.collector().withhold_call(operator, input);
+    /// Tells a promotion the [distance](DELAYED) of the results of `emit`, from which it knows when another version has them.
+    #[inline]
+    pub(crate) fn with_distance(&self, distance: i64, emit: impl FnOnce() -> ProcessResult) -> ProcessResult {
+        let is_needed = self.following.is_silent.get() || self.following.has_released.get();
+        let outer = is_needed.then(|| self.collector().replace_distance(Some(distance)));
+        let result = emit();
+        if let Some(outer) = outer {
+            self.collector().replace_distance(outer);
+        }
+        result
+    }
+
+    /// Whether the previous live version has released the records of a store with this timestamp. Their delayed results are
+    /// withheld, so a record that arrives now must not wait among them.
+    #[inline]
+    pub(crate) fn is_released(&self, store: &str, timestamp: i64) -> bool {
+        let Following {
+            released, has_released, ..
+        } = &self.following;
+        has_released.get() && released.borrow().get(store).is_some_and(|until| timestamp <= *until)
+    }
+
+    pub(crate) fn withhold_call(
+        &self,
+        operator: &Arc<str>,
+        store: Option<StoreIndex>,
+        input: Option<&[u8]>,
+    ) -> ProcessResult {
+        let withheld = self.collector().withhold_call(operator, store, input);
         withheld.map_err(|error| {
             let mut error = ProcessError::caused(ProcessErrorKind::Production, operator, error.into_parts().0);
             // No handler may skip this, because nothing can be written.
@@ -75,7 +115,12 @@ impl TaskContext {
             && self.following.admission.get() == Admission::Processed
         {
             self.following.has_failed.set(true);
-            let place = format!("{topic}:{}:{}", self.partition(), self.offset());
+            let place = format!(
+                "{topic}:{}:{}:{}",
+                self.partition(),
+                self.offset(),
+                self.application_id()
+            );
             letter.add(JOURNALED, Some(place.as_bytes()));
         }
     }
@@ -125,6 +170,12 @@ impl TaskGraph {
         self.context.following.is_silent.set(skips);
     }
 
+    /// Sets, by store, the timestamp up to which the previous live version has released its records.
+    pub fn keep_released(&self, released: BTreeMap<String, i64>) {
+        self.context.following.has_released.set(!released.is_empty());
+        self.context.following.released.replace(released);
+    }
+
     /// Passes a record to its source's handler instead of processing it. A request gets an error reply.
     pub fn refuse(&self, source: SourceIndex, record: RawRecord<'_>, reason: String) -> ProcessResult {
         let (cx, entry, headers) = (&*self.context, &self.entries[source.0 as usize], self.headers.borrow());
@@ -140,15 +191,17 @@ impl TaskGraph {
         cx.effects.track(cx.collector(), refuse)
     }
 
-    /// If a record is a replayed dead letter, returns the offset of its original in the same partition.
-    pub fn replayed_offset(&self, (topic, partition): (&str, i32), record: &RawRecord<'_>) -> Option<i64> {
+    /// If a record is a replayed dead letter of another version, returns the offset of its original in the same partition.
+    pub fn replayed_from_peer(&self, (topic, partition): (&str, i32), record: &RawRecord<'_>) -> Option<i64> {
         let headers = self.headers.borrow();
         record.headers.read_into(&headers);
         let place = headers.last(JOURNALED)?.value?;
-        let offset = str::from_utf8(&place)
+        let failure = str::from_utf8(&place)
             .ok()?
             .strip_prefix(&format!("{topic}:{partition}:"))?;
-        offset.parse().ok().filter(|offset| *offset < record.offset)
+        let (offset, version) = failure.split_once(':').unwrap_or((failure, ""));
+        let offset = offset.parse().ok().filter(|offset| *offset < record.offset);
+        offset.filter(|_| version != self.context.application_id())
     }
 
     /// Like [`process`](Self::process). For a record from a journal, `earlier` is what the other version did with it.

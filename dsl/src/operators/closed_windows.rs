@@ -22,6 +22,7 @@ use crate::{
     topology::{
         Operator,
         operator::{Span, Timing},
+        paths::Shape,
     },
     window::{Alignment, Emission, EmitStrategy, SharedWindows, Window},
 };
@@ -112,8 +113,8 @@ impl<W: WindowOperator> TimedOperator for W {
 }
 
 /// Describes an aggregation whose rows close `span_ms` after their time.
-pub(crate) fn declare(store: &Arc<str>, span: Span, grace_ms: i64, emission: Emission) -> Operator {
-    declare_backdating(store, span, grace_ms, emission, 0)
+pub(crate) fn declare(store: &Arc<str>, span: Span, grace_ms: i64, emission: Emission, shape: Shape) -> Operator {
+    declare_backdating(store, span, grace_ms, emission, (shape, 0))
 }
 
 /// Like [`declare`], for an aggregation whose updates can be this much older than their cause.
@@ -122,7 +123,7 @@ pub(crate) fn declare_backdating(
     span: Span,
     grace_ms: i64,
     emission: Emission,
-    backdates_ms: i64,
+    (shape, backdates_ms): (Shape, i64),
 ) -> Operator {
     let (store, holds) = (store.clone(), emission.strategy == EmitStrategy::OnWindowClose);
     Operator::windowed(Timing {
@@ -131,6 +132,7 @@ pub(crate) fn declare_backdating(
         grace_ms,
         holds,
         backdates_ms,
+        shape,
     })
 }
 

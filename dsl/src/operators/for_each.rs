@@ -44,7 +44,7 @@ impl<K, V, F: Fn(&K, &V) -> Result<(), BoxError>> Receiver<K, V> for ForEach<K, 
         if cx.following.is_silent.get() {
             let Some(format) = &self.format else { return Ok(()) };
             let input = cx.call(&self.name, || format.encode(record.key, record.value));
-            return cx.withhold_call(&self.name, input.unwrap_or_default().as_deref());
+            return cx.withhold_call(&self.name, None, input.unwrap_or_default().as_deref());
         }
         match cx.try_call(&self.name, || (self.function)(record.key, record.value)) {
             Ok(()) => {

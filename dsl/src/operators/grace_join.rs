@@ -15,6 +15,7 @@ use crate::{
     engine::{
         DropReason, Held, KeyReuse, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
         TaskContext,
+        following::DELAYED,
         receiver::handle_downstream_error,
         time::{Clock, HasTime, TimedOperator},
     },
@@ -66,6 +67,7 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
             grace_ms: self.grace_ms,
             holds: true,
             backdates_ms: 0,
+            shape: Default::default(),
         }
     }
     /// Adds the buffer, and checks that the history retention of the `tables` stores covers the grace period.
@@ -157,7 +159,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             let error = ProcessError::new(ProcessErrorKind::NullKey, &self.join.node, message);
             return Err(error);
         }
-        if record.timestamp < self.due_up_to() || !self.buffer_record(cx, record)? {
+        let is_late = record.timestamp < self.due_up_to() || cx.is_released(&self.grace_buffer.store, record.timestamp);
+        if is_late || !self.buffer_record(cx, record)? {
             return self.join.join_record(cx, record);
         }
         self.clock.observe(record.timestamp);
@@ -200,7 +203,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             key_bytes: cx.passes_key_bytes(&plan.key).then_some(row.key),
             ..Record::new(&key, &value, row.context.timestamp, &row.context.headers)
         };
-        cx.with_buffered(row.context, row.key, || self.join.join_record(cx, &record))
+        let join = || cx.with_distance(DELAYED, || self.join.join_record(cx, &record));
+        cx.with_buffered(row.context, row.key, join)
     }
 }
 

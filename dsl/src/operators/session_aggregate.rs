@@ -14,6 +14,7 @@ use crate::{
         encode, faults,
         output::{Forwarder, WindowPlan},
     },
+    topology::paths::Shape,
     topology::{Declared, operator::Span},
     window::{Emission, EmitStrategy, SessionWindows, Window, Windowed},
 };
@@ -73,7 +74,13 @@ pub(crate) fn session_aggregate<K: 'static, V: 'static, A: 'static>(
     };
     (
         // The tombstone of an extended session has the timestamp of that session.
-        declare_backdating(&plan.store, span, windows.grace_ms, emission, windows.gap_ms),
+        declare_backdating(
+            &plan.store,
+            span,
+            windows.grace_ms,
+            emission,
+            (Shape::Sessions, windows.gap_ms),
+        ),
         factory(move |scope| {
             let late = scope.take_late();
             let (store, output) = plan.open_session(scope, emission.send_old)?;

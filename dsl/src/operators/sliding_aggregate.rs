@@ -51,7 +51,7 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
         has_inclusive_end: true,
     };
     (
-        declare(&plan.store, span, windows.grace_ms, emission),
+        declare(&plan.store, span, windows.grace_ms, emission, Default::default()),
         factory(move |scope| {
             let operator = SlidingAggregate {
                 windows,

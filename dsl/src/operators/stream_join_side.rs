@@ -14,6 +14,7 @@ use crate::{
     engine::{
         BoxError, Children, DropReason, Held, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
         TaskContext,
+        following::DELAYED,
         grace::Grace,
         port,
         receiver::handle_downstream_error,
@@ -25,6 +26,7 @@ use crate::{
     topology::{
         Declared, Operator,
         operator::{Span, Time, Timing},
+        paths::Shape,
     },
     window::JoinWindows,
 };
@@ -70,6 +72,13 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
         grace_ms,
         holds: plan.unmatched_store.is_some(),
         backdates_ms: 0,
+        shape: Shape::Join {
+            distances: match plan.side {
+                JoinSide::Left => (before_ms.saturating_neg(), after_ms),
+                JoinSide::Right => (after_ms.saturating_neg(), before_ms),
+            },
+            is_outer: plan.is_outer && plan.other_is_outer,
+        },
     };
     let factory = factory(move |scope| {
         let waiting = match &plan.unmatched_store {
@@ -190,7 +199,12 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             }
             read_into(&*plan.other_value, Some(value), &mut decoded.other)
                 .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
-            self.forward(cx, record, decoded.other.as_ref(), record.timestamp.max(time))?;
+            let forward = || self.forward(cx, record, decoded.other.as_ref(), record.timestamp.max(time));
+            match (&waiting, plan.side) {
+                (None, _) => forward(),
+                (_, JoinSide::Left) => cx.with_distance(time - record.timestamp, forward),
+                (_, JoinSide::Right) => cx.with_distance(record.timestamp - time, forward),
+            }?;
         }
         if !(is_unmatched && plan.is_outer) {
             return Ok(());
@@ -204,10 +218,16 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         };
         match &waiting {
             // A matching record can still arrive.
-            Some((waiting, context)) if waits_until >= self.time.clock.now() => {
+            Some((waiting, context))
+                if waits_until >= self.time.clock.now() && !cx.is_released(&plan.left_store, record.timestamp) =>
+            {
                 self.time.open_until.set(self.time.open_until.get().min(open_until));
                 let value = (record.value, &*plan.value);
                 Ok(waiting.add(&self.time, (plan.side, key), value, context, waiting_row)?)
+            }
+            // The live version may still hold this record.
+            _ if cx.following.is_silent.get() => {
+                cx.with_distance(DELAYED, || self.forward(cx, record, None, record.timestamp))
             }
             _ => self.forward(cx, record, None, record.timestamp),
         }
@@ -440,7 +460,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             let sent = result.and_then(|result| {
                 let key_bytes = plan.reuse_key_bytes.applies(cx).then_some(unmatched.key);
                 let record = Record::new(&*key, &result, unmatched.time, headers);
-                self.children.forward(cx, Record { key_bytes, ..record })
+                cx.with_distance(DELAYED, || self.children.forward(cx, Record { key_bytes, ..record }))
             });
             sent.or_else(|error| cx.operator_failed(error, unmatched.time, headers))
                 .or_else(|error| handle_downstream_error(cx, error, unmatched.time, headers))?;

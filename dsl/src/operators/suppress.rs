@@ -420,6 +420,7 @@ fn declare<K>(store: Arc<str>, rule: &SuppressRule<K>) -> Operator {
         grace_ms,
         holds,
         backdates_ms: 0,
+        shape: Default::default(),
     })
 }
 

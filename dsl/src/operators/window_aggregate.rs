@@ -10,6 +10,7 @@ use crate::{
     engine::{DropReason, KeyReuse, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     stream::factory,
     table::{faults, output::WindowPlan},
+    topology::paths::Shape,
     topology::{Declared, operator::Span},
     window::{Emission, SharedWindows, Window},
 };
@@ -48,8 +49,13 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
         false => Span::UnlimitedWindows,
     };
     let grace_ms = if windows.closes() { windows.grace_ms() } else { i64::MAX };
+    let shape = if windows.tumbles() {
+        Shape::Tumbling
+    } else {
+        Shape::Other
+    };
     (
-        declare(&plan.store, span, grace_ms, emission),
+        declare(&plan.store, span, grace_ms, emission, shape),
         factory(move |scope| {
             let operator = WindowAggregate {
                 windows: windows.clone(),

@@ -1,13 +1,16 @@
 //! Corrections of the input of a follower, a version of a service that builds its state from another one's journal.
-use std::sync::Arc;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use millstream_state::Headers;
 
-use super::{Consumed, TimestampExtractor};
+use super::{Consumed, ExtractInput, TimestampExtractor, timestamps::Custom};
 use crate::{
     engine::{
         RawRecord,
-        following::{Correction, first_attempt_time},
+        following::{Correction, RawExtractor, first_attempt_time},
         requests::request_id,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at, write_at},
@@ -76,9 +79,11 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         (key, value): (&SharedSerde<K>, &SharedSerde<V>),
         builder: &mut Builder,
     ) {
-        if matches!(self.extractor, TimestampExtractor::Custom(_)) {
-            let topics = self.topics.refs().into_iter().map(|topic| topic.name().clone());
-            builder.history.journal.extracted_times.extend(topics);
+        if let TimestampExtractor::Custom(f) = &self.extractor {
+            for topic in self.topics.refs() {
+                let extractor = raw_extractor(f.clone(), topic.name().clone(), (key.clone(), value.clone()));
+                (builder.history.journal.extracted_times).insert(topic.name().clone(), extractor);
+            }
         }
         let Some(f) = &self.corrector else { return };
         for topic in self.topics.refs() {
@@ -108,6 +113,26 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             }
         }
     }
+}
+
+fn raw_extractor<K: 'static, V: 'static>(
+    f: Custom<K, V>,
+    topic: Arc<str>,
+    (key, value): (SharedSerde<K>, SharedSerde<V>),
+) -> RawExtractor {
+    Arc::new(move |raw, partition_time| {
+        let extract = || {
+            let headers = Headers::new();
+            raw.headers.read_into(&headers);
+            Some(f(ExtractInput {
+                key: &readable(&key, raw.key, &SerdeContext::key(&topic, &headers)).ok()??,
+                value: &readable(&value, Some(raw.value?), &SerdeContext::value(&topic, &headers)).ok()??,
+                timestamp: raw.timestamp,
+                partition_time,
+            }))
+        };
+        catch_unwind(AssertUnwindSafe(extract)).ok()?.filter(|time| *time >= 0)
+    })
 }
 
 /// Fails only if the serde is unavailable, because the bytes may then be valid.

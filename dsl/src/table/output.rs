@@ -204,17 +204,16 @@ impl<K, V: 'static> Forwarder<K, V> {
             return Ok(());
         }
         let context = &cx.update_context(time, cx.no_headers()).to_record_context();
-        self.forward_cached(
-            cx,
-            &CachedUpdate {
-                key,
-                new: None,
-                old,
-                context,
-                kept: true,
-            },
-            None,
-        )
+        let update = CachedUpdate {
+            key,
+            new: None,
+            old,
+            context,
+            kept: true,
+        };
+        cx.with_distance(crate::engine::following::DELAYED, || {
+            self.forward_cached(cx, &update, None)
+        })
     }
 
     /// Flushes a cache. The callbacks must return a `StateError`, so they leave their `ProcessError` in `failed`.
@@ -395,7 +394,9 @@ impl<K, V> Rows<K, V> {
     ) -> Result<PutOutcome, Box<ProcessError>> {
         if let Some(ttl) = &self.ttl
             && bytes.is_some()
-            && ttl.rejects(key, timestamp).map_err(|e| faults::store(&self.node, e))?
+            && (ttl.rejects(key, timestamp))
+                .and_then(|is_late| Ok(is_late || ttl.has_expired_in_peer(cx, key, timestamp)?))
+                .map_err(|e| faults::store(&self.node, e))?
         {
             cx.drop_record(&self.node, DropReason::Late);
             return Ok(PutOutcome::Rejected);

@@ -9,7 +9,7 @@ use super::{
     node::{Node, is_internal, reachable_from, topic_readers},
     operator::History,
 };
-use crate::engine::following::{RawCorrector, Repeat};
+use crate::engine::following::{RawCorrector, RawExtractor, Repeat};
 
 /// What the sources declare about their journals. Not a stable interface.
 #[doc(hidden)]
@@ -18,7 +18,7 @@ pub struct JournalSources {
     /// The topics that are read as tables.
     pub tables: BTreeSet<Arc<str>>,
     /// The topics whose event time a function extracts.
-    pub extracted_times: BTreeSet<Arc<str>>,
+    pub extracted_times: BTreeMap<Arc<str>, RawExtractor>,
     pub corrections: BTreeMap<Arc<str>, RawCorrector>,
     /// The stores of the request IDs and of the replies, for each topic of requests.
     pub request_stores: Vec<[Arc<str>; 2]>,

@@ -4,6 +4,7 @@
 //! so a new property does not compile until each row has a value, and a rule cannot ask which operator it has.
 use std::sync::Arc;
 
+use super::paths::Shape;
 use crate::engine::NodeFactory;
 
 pub(crate) type Declared = (Operator, Arc<dyn NodeFactory>);
@@ -100,6 +101,7 @@ pub(crate) struct Timing {
     pub(crate) holds: bool,
     /// By how much the timestamp of a result that is not held can be older than that of its cause.
     pub(crate) backdates_ms: i64,
+    pub(crate) shape: Shape,
 }
 
 /// For how many milliseconds after its timestamp a record is of concern to a clock.

@@ -13,7 +13,7 @@ use super::{
         Node, children, is_internal, operator_parts, owned_stores, parents, store_owner, store_users, timing,
         topic_readers, with_reachable, with_upstream,
     },
-    operator::{History, Output, Span, State, Time, Updates},
+    operator::{History, Output, Span, State, Time, Timing, Updates, Values},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +42,14 @@ pub struct OutputPaths {
     pub holds: Vec<Hold>,
     /// Whether there is one hold, which emits each result of the output when that is due.
     pub has_one_due_time: bool,
+    /// If so, and if no repartition topic follows it, the store of that hold. Its results then reach the output with their distance.
+    pub holder: Option<String>,
+    /// Whether no operator after that hold can change a key.
+    pub keeps_keys: bool,
+    /// If the results are the updates of one windowed aggregation, the hold that its final results would have.
+    pub updated_windows: Option<Hold>,
+    /// Whether records in windows, joins or buffers await others, so that only event time can end their effect.
+    pub has_windows: bool,
     /// The changelogs of the timers upstream, without the application ID.
     pub timers: Vec<String>,
     /// Whether an operator upstream acts on event time.
@@ -79,6 +87,37 @@ pub struct Hold {
     /// The longest delay without the grace period, such as the size of a window.
     pub length_ms: i64,
     pub grace_ms: i64,
+    #[serde(default)]
+    pub shape: Shape,
+}
+
+/// How the timestamp of a result relates to its window.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Shape {
+    #[default]
+    Other,
+    /// It is in the window, whose start is a multiple of its size.
+    Tumbling,
+    /// It is the end of the session.
+    Sessions,
+    /// Records match if the right timestamp minus the left is within these bounds.
+    Join { distances: (i64, i64), is_outer: bool },
+}
+
+impl Hold {
+    fn of(kind: HoldKind, span_ms: i64, timing: &Timing) -> Self {
+        Self {
+            kind,
+            length_ms: span_ms.saturating_sub(timing.grace_ms),
+            grace_ms: timing.grace_ms,
+            shape: timing.shape,
+        }
+    }
+
+    pub fn total_ms(&self) -> i64 {
+        self.length_ms.saturating_add(self.grace_ms)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -88,6 +127,8 @@ pub enum HoldKind {
     Windows,
     /// The records of a stream-table join, each until its timestamp plus the grace period.
     Records,
+    /// The unmatched records of a stream-stream join, if both sides wait equally long.
+    Unmatched,
     Ttl,
     #[serde(other)]
     Other,
@@ -108,7 +149,7 @@ impl Topology {
         let side_effects = data.nodes.iter().filter(|node| node.has_side_effect());
         let unrepeatable = side_effects.clone().filter(|node| data.is_unrepeatable(node));
         let order = self.order_plan();
-        let extracted_times = data.history.journal.extracted_times.iter();
+        let extracted_times = data.history.journal.extracted_times.keys();
         Paths {
             stores: data.needs(None),
             outputs: BTreeMap::from_iter(ends.into_iter().map(|(name, ends)| (name, data.paths_to(&ends)))),
@@ -141,64 +182,111 @@ impl TopologyData {
         let stores = || upstream.iter().flat_map(|n| self.stores_owned_by(*n));
         // The parts of a join or a cogroup are one hold.
         let first_part = |n: usize| operator_parts(nodes, n).min().unwrap_or(n);
-        let holders = BTreeMap::from_iter(
-            upstream
-                .iter()
-                .filter_map(|n| Some((first_part(*n), self.hold_of(*n)?))),
-        );
-        let ttls = stores().filter(|store| store.forwards_expiry).filter_map(|store| {
-            Some(Hold {
-                kind: HoldKind::Ttl,
-                length_ms: store.ttl?.ms,
-                grace_ms: 0,
-            })
+        let operators = upstream.iter().filter_map(|n| {
+            let store = timing(&nodes[*n]).map(|timing| &timing.store);
+            Some((first_part(*n), (self.hold_of(*n)?, store)))
         });
-        let mut holds = Vec::from_iter(holders.values().copied().chain(ttls));
+        let ttls = stores().filter(|store| store.forwards_expiry).filter_map(|store| {
+            let (ttl, name) = (store.ttl?, &store.spec.name);
+            let hold = Hold {
+                kind: HoldKind::Ttl,
+                length_ms: ttl.ms,
+                grace_ms: 0,
+                shape: Shape::Other,
+            };
+            let expires_rows = !ttl.by_wall_clock && !store.has_scores;
+            Some((
+                first_part(store_owner(nodes, name)?),
+                (hold, expires_rows.then_some(name)),
+            ))
+        });
+        let holders = Vec::from_iter(BTreeMap::from_iter(operators).into_iter().chain(ttls));
+        let mut holds = Vec::from_iter(holders.iter().map(|(_, (hold, _))| *hold));
         holds.sort();
-        let is_holder = |n: usize| holders.contains_key(&first_part(n));
-        let before = |n: usize| if is_holder(n) { Vec::new() } else { parents(nodes, n) };
-        let keeps_due_time = |n: usize| match is_holder(n) {
-            true => self.analysis.has_scheduled_work(n),
-            false => {
-                matches!(nodes[n].operator.time, Time::Unchanged)
-                    && nodes[n].topic_kind() != Some(TopicKind::External)
-                    && owned_stores(nodes, n).next().is_none()
-            }
+        let since_hold = match &*holders {
+            [(n, (_, Some(store)))] => self.plain_path(*n, ends).map(|path| (path, store)),
+            _ => None,
         };
-        let since_holds = with_reachable(ends.iter().copied().collect(), before);
+        let is_scheduled = |n: &usize| first_part(*n) == holders[0].0 && self.analysis.has_scheduled_work(*n);
+        let since_hold = since_hold.filter(|_| upstream.iter().any(is_scheduled));
+        let path = || since_hold.iter().flat_map(|(path, _)| path).map(|n| &nodes[*n]);
+        let changes_keys = |node: &Node| {
+            let operator = &node.operator;
+            (operator.output, operator.values, operator.updates) == (Output::Results, Values::Other, Updates::Every)
+        };
+        let timings = || upstream.iter().filter_map(|n| Some((*n, timing(&nodes[*n])?)));
+        let updated_windows = timings().next_back().and_then(|(n, timing)| match timing.span {
+            Span::Windows { ms, .. } if holds.is_empty() && self.plain_path(first_part(n), ends).is_some() => {
+                Some(Hold::of(HoldKind::Windows, ms, timing))
+            }
+            _ => None,
+        });
         let timers = stores().filter(|store| store.timer_keys.is_some());
         OutputPaths {
             sources: self.needs(Some(ends)),
-            has_one_due_time: holds.len() == 1 && since_holds.into_iter().all(keeps_due_time),
+            has_one_due_time: since_hold.is_some(),
+            holder: (since_hold.as_ref().map(|(_, store)| store.to_string()))
+                .filter(|_| path().all(|node| node.topic_kind().is_none())),
+            keeps_keys: !path().any(changes_keys),
+            updated_windows,
+            has_windows: !holds.is_empty() || timings().any(|(_, timing)| timing.span != Span::Fixed(0)),
             holds,
             timers: Vec::from_iter(timers.filter_map(|store| Some(store.define().changelog?.name.to_string()))),
-            has_clock: stores().any(StoreBuilder::has_deadlines)
-                || upstream.iter().any(|n| timing(&nodes[*n]).is_some()),
+            has_clock: stores().any(StoreBuilder::has_deadlines) || timings().next().is_some(),
             skips_history: ends.iter().any(|n| nodes[*n].operator.history == History::Skips),
         }
     }
 
+    /// Returns the nodes between an operator and the `ends`, if all their results come from it, at once and without state.
+    fn plain_path(&self, first_part: usize, ends: &BTreeSet<usize>) -> Option<Vec<usize>> {
+        let nodes = &self.nodes;
+        let is_part = |n: usize| operator_parts(nodes, n).min().unwrap_or(n) == first_part;
+        let before = |n: usize| if is_part(n) { Vec::new() } else { parents(nodes, n) };
+        let reached = with_reachable(ends.iter().copied().collect(), before);
+        let path = Vec::from_iter(reached.into_iter().filter(|n| !is_part(*n)));
+        let is_plain = |n: &usize| {
+            matches!(nodes[*n].operator.time, Time::Unchanged)
+                && nodes[*n].topic_kind() != Some(TopicKind::External)
+                && owned_stores(nodes, *n).next().is_none()
+        };
+        path.iter().all(is_plain).then_some(path)
+    }
+
     fn hold_of(&self, index: usize) -> Option<Hold> {
-        let (kind, span_ms, grace_ms) = match &self.nodes[index].operator.time {
-            Time::Hold(Some(ms @ 1..)) => (HoldKind::Other, *ms, 0),
-            Time::Clock(own) if own.holds => match own.span {
-                Span::Fixed(ms) if ms == own.grace_ms => (HoldKind::Records, ms, ms),
-                Span::Fixed(ms) => (HoldKind::Other, ms, own.grace_ms),
-                Span::Windows { ms, .. } => (HoldKind::Windows, ms, own.grace_ms),
-                Span::UnlimitedWindows => return None,
-                Span::UpstreamWindows => {
-                    let upstream = with_upstream(&self.nodes, index).into_iter();
-                    let mut timings = upstream.filter_map(|n| timing(&self.nodes[n]));
-                    let windows = timings.rfind(|timing| timing.span.has_windows())?;
-                    (HoldKind::Windows, windows.span.ms()?, windows.grace_ms)
-                }
-            },
+        let own = match &self.nodes[index].operator.time {
+            Time::Hold(Some(ms @ 1..)) => {
+                return Some(Hold {
+                    kind: HoldKind::Other,
+                    length_ms: *ms,
+                    grace_ms: 0,
+                    shape: Shape::Other,
+                });
+            }
+            Time::Clock(own) if own.holds => own,
             _ => return None,
         };
-        Some(Hold {
-            kind,
-            length_ms: span_ms.saturating_sub(grace_ms),
-            grace_ms,
+        Some(match (own.span, own.shape) {
+            (
+                _,
+                Shape::Join {
+                    distances: (first, last),
+                    is_outer,
+                },
+            ) if !is_outer || first == last.saturating_neg() => Hold::of(
+                HoldKind::Unmatched,
+                last.saturating_add(own.grace_ms).saturating_add(1),
+                own,
+            ),
+            (Span::Fixed(ms), Shape::Other) if ms == own.grace_ms => Hold::of(HoldKind::Records, ms, own),
+            (Span::Fixed(ms), _) => Hold::of(HoldKind::Other, ms, own),
+            (Span::Windows { ms, .. }, _) => Hold::of(HoldKind::Windows, ms, own),
+            (Span::UnlimitedWindows, _) => return None,
+            (Span::UpstreamWindows, _) => {
+                let upstream = with_upstream(&self.nodes, index).into_iter();
+                let mut timings = upstream.filter_map(|n| timing(&self.nodes[n]));
+                let windows = timings.rfind(|timing| timing.span.has_windows())?;
+                Hold::of(HoldKind::Windows, windows.span.ms()?, windows)
+            }
         })
     }
 

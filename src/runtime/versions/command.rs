@@ -163,6 +163,7 @@ impl Request {
             expires_ms: now_ms.saturating_add(i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX)),
             drained_offsets: 0,
             clock: 0,
+            retimed: None,
             old_clock: None,
             remains: None,
             in_doubt_from: None,

@@ -1,18 +1,21 @@
 //! Takes a promotion through its phases. It runs on the candidate's instance with the first task. Each transition rests on
 //! committed offsets and is a compare-and-set, so another instance can continue at any point, even beside this one.
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     handover::Handover,
     log::Log,
-    plan::{Plan, retimed_source},
+    plan::{Cut, Plan, retimed_source},
     progress::Progress,
     service::{Follows, InDoubt, Phase, Rows, Service, Switch, Version, rejection},
     wait::Wait,
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::topology::paths::Paths,
+    dsl::{
+        engine::{RawRecord, following::RawExtractor},
+        topology::paths::Paths,
+    },
     error::Result,
     log_throttle,
     runtime::{
@@ -43,6 +46,7 @@ struct Coordinator<'a> {
     new: Progress,
     handover: Handover<'a>,
     paths: Paths,
+    extractors: &'a BTreeMap<Arc<str>, RawExtractor>,
     is_prepared: bool,
     /// The offsets that the candidate must reach to count as close.
     targets: BTreeMap<TopicPartition, i64>,
@@ -57,6 +61,7 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         log,
         handover: Handover::new(b, switch),
         paths: b.topology.paths(),
+        extractors: &b.topology.history_plan().journal.extracted_times,
         is_prepared: false,
         targets: BTreeMap::new(),
     };
@@ -115,6 +120,7 @@ impl Coordinator<'_> {
         match switch.phase {
             Phase::Prepare => {
                 self.check(&switch).await?;
+                self.check_with_offsets(&mut switch).await?;
                 if !self.is_prepared {
                     // This can take long, so the candidate is then checked again.
                     switch.clock = self.new.clocks().fold(0, i64::max);
@@ -135,6 +141,8 @@ impl Coordinator<'_> {
                     self.extend_drain(step).await?;
                 }
                 drained?;
+                // The old version may have had no record before the pause.
+                self.compare_event_times(&mut switch).await?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
                 let mut plan = self.plan(&switch);
                 self.handover.compare_timers(&mut self.log, &switch, &mut plan).await?;
@@ -167,6 +175,38 @@ impl Coordinator<'_> {
             Ok(())
         };
         self.log.update(change).await
+    }
+
+    /// Finds before the pause what only the event times of the versions can show.
+    async fn check_with_offsets(&mut self, switch: &mut Switch) -> AttemptResult {
+        self.compare_event_times(switch).await?;
+        switch.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
+        Ok(self.plan(switch).require_consent(switch)?)
+    }
+
+    /// Notes a source whose last record in the old version gets another event time from the function of the new one.
+    async fn compare_event_times(&mut self, switch: &mut Switch) -> AttemptResult {
+        for (partition, old) in self.old.inputs.iter().filter(|(_, old)| old.marks.sampled > 0) {
+            let Some(extract) = self.extractors.get(&partition.topic) else {
+                continue;
+            };
+            let (end, time) = (old.marks.sampled, old.marks.sampled_ms);
+            let own = self.new.inputs.get(partition).map(|own| own.marks);
+            // Its own sample also serves if the topic has deleted the record.
+            let mut own_time = own.filter(|own| own.sampled == end).map(|own| own.sampled_ms);
+            if own_time.is_none() && old.log.contains(&(end - 1)) {
+                let visit = |_, record: RawRecord<'_>| {
+                    if record.offset == end - 1 {
+                        own_time = extract(&record, time);
+                    }
+                };
+                self.log.scan(vec![(partition.clone(), end - 1..end)], visit).await?;
+            }
+            if own_time.is_some_and(|own| own != time) {
+                switch.retimed.get_or_insert_with(|| partition.topic.to_string());
+            }
+        }
+        Ok(())
     }
 
     /// The candidate learns its own time of the records before the seals only when it fetches them. If that is beyond its clock,
@@ -310,6 +350,7 @@ impl Coordinator<'_> {
                 .await?
                 .filter(|from| *from <= switch.clock);
         } else if retimed_source(
+            switch,
             self.log.service.version(&switch.from)?,
             self.log.service.version(&switch.to)?,
         )
@@ -329,8 +370,15 @@ fn take_over(version: &mut Version, switch: &Switch) {
     };
     version.rows = version.program.tables.iter().map(kept).collect();
     let cuts = switch.plan.iter().flat_map(|plan| &plan.cuts);
-    let ahead = cuts.filter(|(_, cut)| cut.clock > switch.clock);
-    version.written_until = ahead.map(|(output, cut)| (output.clone(), cut.clock)).collect();
+    let ahead = cuts.filter(|(_, cut)| cut.written_until() > switch.clock);
+    let released = |(output, cut): (&String, &Cut)| {
+        let store = version.program.paths.as_ref()?.outputs.get(output)?.holder.clone()?;
+        Some((output.clone(), (store, cut.delayed?.released)))
+    };
+    version.released = ahead.clone().filter_map(released).collect();
+    version.written_until = ahead
+        .map(|(output, cut)| (output.clone(), cut.written_until()))
+        .collect();
     version.follows = None;
 }
 

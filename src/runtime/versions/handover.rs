@@ -4,7 +4,7 @@
 //! Topics are read ahead while both versions run, so the pause is only as long as it takes to write the differences. Each write
 //! first claims one transactional ID, then reads, then checks the phase. A zombie is therefore fenced or has nothing to write.
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -38,7 +38,7 @@ use crate::{
         shared::blueprint::Blueprint,
         topics::{self, Topic},
     },
-    task::order::version::{Withheld, results_topic, rows_topic},
+    task::order::version::{DISTANCE, Withheld, results_topic, rows_topic},
 };
 
 /// The key in the positions topic. Its value is the last step whose writes are complete.
@@ -244,15 +244,28 @@ impl<'a> Handover<'a> {
             self.replies.by_token(),
             Headers::new(),
         );
+        // The indices of the expiries in `writes` by topic and key, and of those that an update has followed.
+        let (mut expiries, mut outdated) = (BTreeMap::<_, Vec<usize>>::new(), BTreeSet::new());
         log.scan(ranges, |_, record| {
             let Some(result) = record.value.and_then(Withheld::read) else {
                 return;
             };
+            record.headers.read_into(&headers);
+            let distance = headers.last(DISTANCE).and_then(|header| header.value);
+            let distance = distance.and_then(|bytes| Some(i64::from_be_bytes(bytes[..].try_into().ok()?)));
             let cut = plan.cuts.get(result.topic).unwrap_or(&common);
-            if result.clock <= cut.clock && result.timestamp <= cut.timestamp {
+            let is_included = cut.includes(&result, distance);
+            if cut.delayed.is_some_and(|delayed| delayed.expires) {
+                let key = (result.topic.to_owned(), record.key.map(<[u8]>::to_vec));
+                match (is_included, distance) {
+                    (true, Some(_)) => expiries.entry(key).or_default().push(writes.len()),
+                    (false, None) => outdated.extend(expiries.remove(&key).into_iter().flatten()),
+                    _ => {}
+                }
+            }
+            if !is_included {
                 return;
             }
-            record.headers.read_into(&headers);
             let token = headers.last(TOKEN).and_then(|header| header.value);
             if let Some(pending) = token.as_deref().and_then(|token| calls.pending.get_mut(token)) {
                 return pending
@@ -272,11 +285,12 @@ impl<'a> Handover<'a> {
             };
             let mut copy = SourceRecord::copy_of(result.partition, &original);
             headers.for_each(|name, value| copy.headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
-            copy.headers.retain(|(name, _)| name != TOKEN);
+            copy.headers.retain(|(name, _)| name != TOKEN && name != DISTANCE);
             writes.push((result.topic.into(), copy));
         })
         .await?;
-        Ok(writes)
+        let current = writes.into_iter().enumerate().filter(|(n, _)| !outdated.contains(n));
+        Ok(current.map(|(_, write)| write).collect())
     }
 
     /// Fences earlier writers. Also returns the last step that one has completed.

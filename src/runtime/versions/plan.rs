@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::service::{InDoubt, Origin, Rows, Service, Switch, Version, rejection};
 use crate::{
-    dsl::topology::paths::{Hold, HoldKind, Memory, Needs, OutputPaths, Paths},
+    dsl::topology::paths::{Hold, HoldKind, Memory, Needs, OutputPaths, Paths, Shape},
     error::Result,
     runtime::topics::Topic,
+    task::order::version::Withheld,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +45,22 @@ pub enum Verdict {
 pub struct Cut {
     pub clock: i64,
     pub timestamp: i64,
+    /// Set for a join or a TTL, whose output mixes immediate and delayed results.
+    #[serde(default)]
+    pub delayed: Option<Delayed>,
+}
+
+/// Where the delayed results of an output change hands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delayed {
+    /// The old version has written those that are due in the new one up to this clock.
+    pub until: i64,
+    /// It has released the records or rows up to this timestamp.
+    pub released: i64,
+    /// The distances of the results that it writes at once. The timestamp of the cut does not apply to those.
+    pub immediate: Option<(i64, i64)>,
+    /// Whether each is an expiry, which must not follow a later update of its key.
+    pub expires: bool,
 }
 
 /// Which rows of an output table the new version knows. All times are timestamps of rows.
@@ -83,7 +100,23 @@ impl Cut {
         Self {
             clock: repeated_from.map_or(switch.clock, |from| from - 1),
             timestamp: i64::MAX,
+            delayed: None,
         }
+    }
+
+    /// Whether a withheld result belongs to the new version.
+    pub(super) fn includes(&self, result: &Withheld<'_>, distance: Option<i64>) -> bool {
+        let is_immediate = |(first, last)| distance.is_none_or(|distance| (first..=last).contains(&distance));
+        let is_written = self
+            .delayed
+            .and_then(|delayed| delayed.immediate)
+            .is_some_and(is_immediate);
+        result.clock > self.clock || (result.timestamp > self.timestamp && !is_written)
+    }
+
+    /// Returns the clock up to which the new version must withhold results.
+    pub fn written_until(&self) -> i64 {
+        self.delayed.map_or(self.clock, |delayed| delayed.until)
     }
 
     /// No result up to this clock belongs to the new version, because none is due before its timestamp.
@@ -181,8 +214,15 @@ impl Plan {
     }
 }
 
-/// Returns a source that both versions read, and whose event time only one takes from the Kafka timestamp.
-pub(super) fn retimed_source<'a>(old: &'a Version, new: &'a Version) -> Option<&'a String> {
+fn total_ms(holds: &[Hold]) -> i64 {
+    holds.iter().map(Hold::total_ms).fold(0, i64::saturating_add)
+}
+
+/// Returns a source that both versions read with different event times.
+pub(super) fn retimed_source<'a>(switch: &'a Switch, old: &'a Version, new: &'a Version) -> Option<&'a String> {
+    if switch.retimed.is_some() {
+        return switch.retimed.as_ref();
+    }
     let (before, after) = (old.program.paths.as_ref()?, new.program.paths.as_ref()?);
     let mut changed = before.extracted_times.symmetric_difference(&after.extracted_times);
     changed.find(|topic| old.program.sources.contains(*topic) && new.program.sources.contains(*topic))
@@ -192,6 +232,8 @@ pub(super) fn retimed_source<'a>(old: &'a Version, new: &'a Version) -> Option<&
 struct Loss<'a> {
     topic: &'a str,
     before: i64,
+    /// No lost record has a later event time.
+    clock: i64,
     memory: &'a Memory,
 }
 
@@ -219,7 +261,13 @@ impl<'a> Planner<'a> {
                 of_updates => of_updates.unwrap_or(&needs.of_records),
             };
             let before = origin.lost_before?;
-            Some(Loss { topic, before, memory })
+            let clock = origin.lost_clock.map_or(before, |clock| clock.min(before));
+            Some(Loss {
+                topic,
+                before,
+                clock,
+                memory,
+            })
         };
         sources.iter().filter_map(loss).collect()
     }
@@ -228,20 +276,36 @@ impl<'a> Planner<'a> {
         !loss.memory.store.is_empty() && loss.right_from() > self.now_ms
     }
 
+    /// Returns the event time until which a loss affects an output, if the switch is earlier. The wall clock cannot tell that
+    /// for open windows, or while the input lags.
+    fn affects_until(&self, loss: &Loss<'_>, output: &str) -> Option<i64> {
+        let own = self.paths.outputs.get(output)?;
+        let old = (self.old.program.paths.as_ref()).and_then(|paths| paths.outputs.get(output));
+        let (before, after) = (old.map_or(0, |old| total_ms(&old.holds)), total_ms(&own.holds));
+        // What the old version still holds comes from earlier records.
+        let memory_ms = loss.memory.ms.saturating_add(before.saturating_sub(after).max(0));
+        let until = loss.clock.saturating_add(memory_ms.max(before).max(after));
+        let is_lagging = loss.clock < loss.before && loss.clock < self.switch.clock && !loss.memory.store.is_empty();
+        Some(until).filter(|until| (own.has_windows || is_lagging) && *until > loss.clock.max(self.switch.clock))
+    }
+
     fn check_input(&self, plan: &mut Plan, output: &str, sources: &'a BTreeMap<String, Needs>) {
         for loss in self.losses(sources) {
-            let (store, need) = match (&loss.memory.recursive_store, loss.right_from()) {
-                (_, i64::MAX) => (&loss.memory.store, "for ever".to_owned()),
-                (_, until) if self.is_current(&loss) => (&loss.memory.store, format!("until {until}")),
-                (Some(store), _) => (
-                    store,
-                    "through count_only_if, where each result decides later ones".to_owned(),
-                ),
-                (None, _) => continue,
+            let Memory {
+                store, recursive_store, ..
+            } = loss.memory;
+            let need = match (recursive_store, loss.right_from(), self.affects_until(&loss, output)) {
+                (_, i64::MAX, _) => format!("the store {store} depends for ever"),
+                (_, until, _) if self.is_current(&loss) => format!("the store {store} depends until {until}"),
+                (Some(store), ..) => {
+                    format!("the store {store} depends through count_only_if, where each result decides later ones")
+                }
+                (None, _, Some(until)) => format!("its results depend until event time reaches {until}"),
+                (None, _, None) => continue,
             };
             let Loss { topic, before, .. } = loss;
             let reason = format!(
-                "the journal lacks the records of {topic} from before {before}, on which the store {store} depends {need}; a new \
+                "the journal lacks the records of {topic} from before {before}, on which {need}; a new \
                  follower can get them as its history"
             );
             plan.add(output, Verdict::Incomplete, reason);
@@ -250,7 +314,13 @@ impl<'a> Planner<'a> {
 
     /// With different event times, the versions agree only on source offsets. Those say nothing about work that waits for a clock.
     fn check_event_time(&self, plan: &mut Plan, output: &str, own: &OutputPaths) {
-        let Some((old, topic)) = self.old.program.paths.as_ref().zip(retimed_source(self.old, self.new)) else {
+        let Some((old, topic)) = self
+            .old
+            .program
+            .paths
+            .as_ref()
+            .zip(retimed_source(self.switch, self.old, self.new))
+        else {
             return;
         };
         let is_sorted = own
@@ -260,7 +330,7 @@ impl<'a> Planner<'a> {
         let had_clock = old.outputs.get(output).is_some_and(|old| old.has_clock);
         if own.has_clock || had_clock || is_sorted || self.switch.force.is_some() {
             let reason = format!(
-                "only one version takes the event time of {topic} from its Kafka timestamps, so a result can be due in both or in neither"
+                "the versions have different event times for {topic}, so a result can be due in both or in neither"
             );
             plan.add(output, Verdict::InDoubt(i64::MAX), reason);
         }
@@ -273,24 +343,16 @@ impl<'a> Planner<'a> {
         let common = Cut::common(self.switch);
         // The old version may still be passing the results that its own predecessor has written.
         let written = (self.old.written_until.get(output)).map_or(common.clock, |clock| common.clock.max(*clock));
-        let shifted = |ms: i64| Cut {
-            clock: written.saturating_add(ms),
-            ..common
-        };
         let cut = match (&*old.holds, &*own.holds) {
-            (old, new) if old == new => Some(shifted(0)),
-            _ if output.is_empty() || !old.has_one_due_time || !own.has_one_due_time => None,
-            ([old], [new]) if (old.kind, old.length_ms) == (new.kind, new.length_ms) => match new.kind {
-                HoldKind::Windows => Some(shifted(new.grace_ms - old.grace_ms)),
-                // A late record leaves the join at once, so only its timestamp tells whether the old version holds it. With
-                // a longer grace period, nothing tells it from a record that the old version has released.
-                HoldKind::Records if new.grace_ms < old.grace_ms => Some(Cut {
-                    timestamp: written.saturating_sub(old.grace_ms),
+            // An output that only withholds records of its hold cannot pass that on to a cut of all results.
+            (old, new) if old == new && (written == common.clock || !self.old.released.contains_key(output)) => {
+                Some(Cut {
+                    clock: written,
                     ..common
-                }),
-                _ => None,
-            },
-            _ => None,
+                })
+            }
+            _ if output.is_empty() => None,
+            _ => self.cut_between((old, own), common, written),
         };
         let is_kept = |cut: &Cut| cut.earliest() >= common.clock || self.has_results_from(cut.earliest());
         let cause = match cut {
@@ -299,11 +361,7 @@ impl<'a> Planner<'a> {
             Some(_) => ", and retention may have deleted those that the follower has withheld",
             None => "",
         };
-        let total = |holds: &[Hold]| {
-            let parts = holds.iter().flat_map(|hold| [hold.length_ms, hold.grace_ms]);
-            parts.fold(0, i64::saturating_add)
-        };
-        let (Switch { from, to, .. }, [before, after]) = (self.switch, [total(&old.holds), total(&own.holds)]);
+        let (Switch { from, to, .. }, before, after) = (self.switch, total_ms(&old.holds), total_ms(&own.holds));
         let subject = match output {
             "" => "side effects and results of to_dynamic",
             _ => "results",
@@ -313,6 +371,65 @@ impl<'a> Planner<'a> {
              within that time of the switch may be repeated or missing"
         );
         plan.add(output, Verdict::InDoubt(before.max(after)), reason);
+    }
+
+    /// Returns the cut between two ways of holding results, if there is one. `old` has written all that is due up to `written`.
+    fn cut_between(&self, (old, new): (&OutputPaths, &OutputPaths), common: Cut, written: i64) -> Option<Cut> {
+        let hold = |paths: &OutputPaths| match &*paths.holds {
+            [hold] if paths.has_one_due_time => Some(*hold),
+            _ => paths.updated_windows,
+        };
+        let (before, after) = (hold(old)?, hold(new)?);
+        let released = written.saturating_sub(before.total_ms());
+        let until = released.saturating_add(after.total_ms());
+        let (timestamp, immediate) = match (before.kind, before.shape, after.shape) {
+            (kind, ..) if kind != after.kind => return None,
+            (HoldKind::Windows, ..) if (before.length_ms, before.shape) != (after.length_ms, after.shape) => {
+                return None;
+            }
+            (HoldKind::Windows, ..) if !new.holds.is_empty() => return Some(Cut { clock: until, ..common }),
+            // The windows that are open in the old version get their updates.
+            (HoldKind::Windows, Shape::Sessions, _) => {
+                return Some(Cut {
+                    timestamp: released,
+                    ..common
+                });
+            }
+            (HoldKind::Windows, Shape::Tumbling, _) => {
+                let timestamp = released - released.rem_euclid(before.length_ms) + before.length_ms - 1;
+                return Some(Cut { timestamp, ..common });
+            }
+            // A late record leaves the join at once, so only its timestamp tells whether the old version holds it.
+            (HoldKind::Records, ..) if until <= common.clock => {
+                return Some(Cut {
+                    timestamp: released,
+                    ..common
+                });
+            }
+            (HoldKind::Records, ..) => (released, None),
+            (
+                HoldKind::Unmatched,
+                Shape::Join { distances, is_outer },
+                Shape::Join {
+                    is_outer: stays_outer, ..
+                },
+            ) if is_outer == stays_outer => (released, Some(distances)),
+            (HoldKind::Ttl, ..) if new.keeps_keys || until >= common.clock => (until, Some((0, 0))),
+            _ => return None,
+        };
+        // Release 06cfba37 has withheld results without their distance.
+        let has_distances = immediate.is_none() || self.new.calls_after.is_some_and(|clock| clock <= timestamp);
+        let delayed = Delayed {
+            until,
+            released,
+            immediate,
+            expires: before.kind == HoldKind::Ttl,
+        };
+        (new.holder.is_some() && has_distances).then_some(Cut {
+            timestamp,
+            delayed: Some(delayed),
+            ..common
+        })
     }
 
     fn cut_table(&self, plan: &mut Plan, output: &str, own: &'a OutputPaths) {

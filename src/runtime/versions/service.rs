@@ -53,6 +53,9 @@ pub struct Version {
     /// See [`Instruction::written_until`].
     #[serde(default)]
     pub written_until: BTreeMap<String, i64>,
+    /// See [`Instruction::released`].
+    #[serde(default)]
+    pub released: BTreeMap<String, (String, i64)>,
     /// As a follower, it has kept the input of the calls after this clock.
     #[serde(default)]
     pub calls_after: Option<i64>,
@@ -143,6 +146,9 @@ pub struct Origin {
     pub whole_since: i64,
     /// It lacks records before this time that the service has processed.
     pub lost_before: Option<i64>,
+    /// The clock of the followed version when this one began. It bounds the event times of those records.
+    #[serde(default)]
+    pub lost_clock: Option<i64>,
     /// Whether those include the last record of a key, so that a table would lack rows.
     #[serde(default)]
     pub lacks_rows: bool,
@@ -193,6 +199,9 @@ pub struct Switch {
     pub drained_offsets: i64,
     /// From the drain on: the last event time that belongs to `from`.
     pub clock: i64,
+    /// A source in which the functions of the two versions give one record different event times.
+    #[serde(default)]
+    pub retimed: Option<String>,
     /// If the versions have different event times, `from` drains to this clock, and `clock` is that of `to` at the same source offsets.
     #[serde(default)]
     pub old_clock: Option<i64>,
@@ -346,6 +355,7 @@ impl Service {
             role_since: version.role_since,
             tables: version.program.tables.clone(),
             written_until: version.written_until.clone(),
+            released: version.released.clone(),
             tombstone_journals: version
                 .tombstone_journals
                 .iter()

@@ -177,26 +177,45 @@ async fn a_request_that_is_dropped_by_its_id_does_not_return_through_a_repartiti
     assert_eq!(site.pay("a", "3", 1).await, 901);
 }
 
-/// The follower has more failures than it can commit one by one.
-#[tokio::test]
-async fn bursts_of_failures_lose_no_replay_and_hide_no_success_between_them() {
+/// The follower has more failures than it can commit one by one. Only the live version has failed on 1,000.
+async fn replay_after_many_failures(payments: Vec<i64>) -> (Site, impl Fn(&'static [i64]) -> Topology) {
     let (site, start) = (Site::new(1), ago(HOUR));
-    let up = async |n, bad| {
-        let summing = exact(|builder| sums(&failing_on(&builder.stream("payments"), bad)).to("table"));
-        site.up(with_dead_letters(site.v(n)), summing).await
-    };
-    let burst = [1, 0].repeat(100);
-    site.write(
-        "payments",
-        [&burst, &[0, 1_000, 0][..], &burst]
-            .concat()
-            .into_iter()
-            .map(|n| ("a", n, start)),
-    );
-    drain(up(1, &[1, 1_000]).await).await;
-    drain(up(2, &[1]).await).await;
+    let summing = |bad| exact(|builder| sums(&failing_on(&builder.stream("payments"), bad)).to("table"));
+    site.write("payments", payments.into_iter().map(|n| ("a", n, start)));
+    drain(site.up(with_dead_letters(site.v(1)), summing(&[1, 1_000])).await).await;
+    drain(site.up(with_dead_letters(site.v(2)), summing(&[1])).await).await;
+    (site, summing)
+}
+
+#[tokio::test]
+async fn a_follower_that_cannot_tell_whether_a_dead_letter_has_counted_stops() {
+    let (site, summing) = replay_after_many_failures([vec![1, 1_000], [1, 0].repeat(100)].concat()).await;
     replay_dead_letters(&site);
-    let _both = [up(1, &[]).await, up(2, &[]).await];
+    let _old = site.up(with_dead_letters(site.v(1)), summing(&[])).await;
+    let error = match (with_dead_letters(site.v(2)).start_on(site.cluster.clone(), summing(&[]))).await {
+        Ok(follower) => follower.until_caught_up(TIMEOUT).await.unwrap_err(),
+        Err(error) => error,
+    };
+    assert_says(&error.to_string(), "start one with a new application ID");
+    let _new = site.up(site.follower("v3", "v1"), summing(&[])).await;
+    site.promote("v3").await;
+    assert_eq!(site.table(), rows([("a", 1_101)]));
+}
+
+#[tokio::test]
+async fn a_live_version_passes_a_dead_letter_that_may_have_counted_to_its_handler() {
+    let (site, summing) = replay_after_many_failures([vec![1, 1_000], [1, 0].repeat(32)].concat()).await;
+    let handlers = Handlers {
+        dead_letter_topic: Some("verdicts".into()),
+        deserialization: std::sync::Arc::new(LogAndContinue),
+        ..Handlers::default()
+    };
+    let old = site.up(site.v(1), summing(&[])).await;
+    let new = site.up(site.v(2).handlers(handlers), summing(&[])).await;
     site.promote("v2").await;
-    assert_eq!(site.table(), rows([("a", 1_200)]));
+    drain(old).await;
+    replay_dead_letters(&site);
+    drain(new).await;
+    assert_eq!(site.table(), rows([("a", 1_033)]));
+    assert_eq!(site.values("verdicts", "a"), [1_000]);
 }

@@ -39,6 +39,38 @@ fn priced(grace: u64) -> Topology {
     })
 }
 
+/// Writes each payment that has no label within this many minutes, and 100 more for one that has.
+fn unlabelled(within: u64) -> Topology {
+    exact(|builder| {
+        let (payments, labels) = (
+            builder.stream::<String, i64>("payments"),
+            builder.stream::<String, i64>("labels"),
+        );
+        let joiner = |n: &i64, label: Option<&i64>| n + label.map_or(0, |_| 100);
+        (payments.left_join_stream(&labels, joiner, JoinWindows::of(minutes(within)))).to("decisions");
+    })
+}
+
+/// Writes the last payment of each card, and -1 when that expires.
+fn expiring(ttl: u64) -> Topology {
+    exact(|builder| {
+        let cards = builder.stream::<String, i64>("payments").group_by_key();
+        let last = cards.reduce_with(|_, n| *n, Materialized::named("last").ttl(minutes(ttl)));
+        last.to_stream().map_values(|n| n.unwrap_or(-1)).to("decisions");
+    })
+}
+
+fn counted(windows: TimeWindows, emit: EmitStrategy) -> Topology {
+    exact(|builder| {
+        let windows = builder
+            .stream::<String, i64>("payments")
+            .group_by_key()
+            .windowed_by(windows);
+        let counts = windows.emit(emit).count_with("counts").to_stream();
+        (counts.map(|w, _| (w.key.clone(), w.window.start % HOUR / MINUTE))).to("decisions");
+    })
+}
+
 /// Two versions that have got one record for each of the first ten minutes.
 struct Minutes {
     site: Site,
@@ -120,11 +152,93 @@ async fn a_shorter_grace_period_of_a_table_join_gives_each_record_one_result() {
 }
 
 #[tokio::test]
+async fn a_longer_hold_of_a_join_gives_each_record_one_result_even_if_it_is_late() {
+    for topology in [priced, unlabelled] {
+        let run = Minutes::new(topology(1), topology(5)).await;
+        run.process([(15, 6)]).await;
+        run.site.promote("v2").await;
+        // The old version has released this time, and the new one has not.
+        run.process([(16, 6)]).await;
+        assert_eq!(run.results(10).await, Vec::from_iter(0..17));
+    }
+}
+
+#[tokio::test]
+async fn a_shorter_join_window_gives_each_unmatched_record_one_result() {
+    let run = Minutes::new(unlabelled(5), unlabelled(1)).await;
+    run.process([(15, 2), (16, 6)]).await;
+    run.site.promote("v2").await;
+    assert_eq!(run.results(10).await, Vec::from_iter(0..17));
+}
+
+/// The old version holds the payment as unmatched, and the new one has matched it before the switch.
+#[tokio::test]
+async fn a_longer_join_window_writes_the_matches_of_records_that_were_still_held() {
+    let run = Minutes::new(unlabelled(1), unlabelled(5)).await;
+    run.site.write("labels", [("b", 0, run.start + 10 * MINUTE)]);
+    run.site.write("payments", [("b", 7, run.start + 13 * MINUTE)]);
+    run.process([]).await;
+    run.site.promote("v2").await;
+    run.results(14).await;
+    assert_eq!(run.site.values("decisions", "b"), [107]);
+}
+
+#[tokio::test]
+async fn another_ttl_expires_each_row_once_and_never_after_its_update() {
+    for (old, new) in [(5, 1), (1, 5)] {
+        let run = Minutes::new(expiring(old), expiring(new)).await;
+        for (card, minute) in [("b", 10), ("c", 10), ("c", 12)] {
+            run.site
+                .write("payments", [(card, minute, run.start + minute * MINUTE)]);
+            run.process([]).await;
+        }
+        run.site.promote("v2").await;
+        run.site.write("payments", [("d", 10, run.start + 10 * MINUTE)]);
+        run.results(13).await;
+        assert_eq!(run.site.values("decisions", "b"), [10, -1], "{old} to {new}");
+        let renewed: &[i64] = if old == 5 { &[10, 12, -1] } else { &[10, -1, 12, -1] };
+        assert_eq!(run.site.values("decisions", "c"), renewed);
+        assert_eq!(
+            run.site.values("decisions", "d"),
+            [],
+            "one of the versions takes it for expired"
+        );
+    }
+}
+
+#[tokio::test]
+async fn another_emit_strategy_gives_each_open_window_its_result() {
+    use EmitStrategy::{OnWindowClose, OnWindowUpdate};
+    let windows = || TimeWindows::of(minutes(1)).grace(minutes(3));
+    // After the updates of the old version, the four open windows get their final results too.
+    for (old, new, finals) in [
+        (OnWindowClose, OnWindowUpdate, 0..0),
+        (OnWindowUpdate, OnWindowClose, 6..10),
+    ] {
+        let run = Minutes::new(counted(windows(), old), counted(windows(), new)).await;
+        run.site.promote("v2").await;
+        let mut expected = Vec::from_iter((0..15).chain(finals));
+        expected.sort_unstable();
+        assert_eq!(run.results(10).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn delays_that_cannot_be_matched_need_consent() {
+    let hopping = |emit| {
+        counted(
+            TimeWindows::of(minutes(4)).advance_by(minutes(1)).grace(minutes(1)),
+            emit,
+        )
+    };
     for (old, new, reason) in [
         (reminders(5), reminders(1), "4 timers are pending only in v1"),
         (reminders(1), reminders(5), "and 4 only in v2"),
-        (priced(1), priced(5), "for up to 60000 ms in v1 and 300000 ms in v2"),
+        (
+            hopping(EmitStrategy::OnWindowClose),
+            hopping(EmitStrategy::OnWindowUpdate),
+            "for up to 300000 ms in v1 and 0 ms in v2",
+        ),
     ] {
         let run = Minutes::new(old, new).await;
         let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
@@ -158,5 +272,5 @@ async fn another_event_time_needs_consent() {
     let by_value = Consumed::topic("payments").event_time(|time: &i64| *time);
     let run = Minutes::new(counting(Consumed::topic("payments")), counting(by_value)).await;
     let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
-    assert_says(&rejection, "only one version takes the event time of payments");
+    assert_says(&rejection, "different event times for payments");
 }

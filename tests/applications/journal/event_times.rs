@@ -17,9 +17,18 @@ fn copying(source: Consumed<String, i64>) -> Topology {
 
 #[tokio::test]
 async fn a_promotion_to_the_time_in_the_value_makes_no_record_late() {
-    let counting = |by_value, output: &str| {
+    promote_to_the_time_in_the_value(timed(false)).await;
+}
+
+#[tokio::test]
+async fn another_function_of_event_time_is_detected_and_makes_no_record_late() {
+    promote_to_the_time_in_the_value(timed(false).event_time(|time: &i64| time + 10 * MINUTE)).await;
+}
+
+async fn promote_to_the_time_in_the_value(old: Consumed<String, i64>) {
+    let counting = |source: Consumed<String, i64>, output: &str| {
         exact(|builder| {
-            let cards = builder.stream(timed(by_value)).group_by_key();
+            let cards = builder.stream(source).group_by_key();
             let windows = cards.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(1)));
             let counts = windows
                 .emit(EmitStrategy::OnWindowClose)
@@ -33,8 +42,10 @@ async fn a_promotion_to_the_time_in_the_value_makes_no_record_late() {
     let (site, start) = (Site::new(2), ago(5 * HOUR));
     let paid = |n: i64| ("a", start + n * MINUTE, start + (n + 10) * MINUTE);
     site.write("payments", (0..5).map(paid));
-    let _old = site.up(site.v(1), counting(false, "decisions")).await;
-    let new = site.up(site.v(2), counting(true, "decisions2")).await;
+    let _old = site.up(site.v(1), counting(old, "decisions")).await;
+    let new = site.up(site.v(2), counting(timed(true), "decisions2")).await;
+    let rejection = site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "different event times for payments");
     site.try_promote(Promotion::of("v2").accept_doubt()).await.unwrap();
     site.write("payments", (5..20).chain([50]).map(paid));
     drain(new).await;
@@ -43,9 +54,18 @@ async fn a_promotion_to_the_time_in_the_value_makes_no_record_late() {
 
 #[tokio::test]
 async fn a_promotion_and_a_rollback_under_traffic_give_each_record_one_result() {
+    switch_under_traffic(timed(false)).await;
+}
+
+#[tokio::test]
+async fn a_function_with_later_event_times_does_not_stall_the_switch() {
+    switch_under_traffic(timed(false).event_time(|time: &i64| time + MINUTE)).await;
+}
+
+async fn switch_under_traffic(new: Consumed<String, i64>) {
     let site = Site::new(2);
     let old = site.up(site.v(1), copying(timed(true))).await;
-    let _new = site.up(site.v(2), copying(timed(false))).await;
+    let _new = site.up(site.v(2), copying(new)).await;
     let traffic = async {
         loop {
             site.write("payments", ["a", "d"].map(|card| (card, now_ms() - MINUTE, now_ms())));

@@ -188,3 +188,28 @@ async fn join_many_and_a_horizon_of_top_values_do_not_depend_on_expired_records(
     tokio::time::sleep(millis(100)).await;
     site.promote("v2").await;
 }
+
+/// The wall clock has passed the window, but event time has not.
+#[tokio::test]
+async fn an_open_window_depends_on_lost_records_until_event_time_has_closed_it() {
+    let counting = || {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            let windows = cards.windowed_by(TimeWindows::of(millis(10)).grace(millis(10)));
+            unwindowed(&windows.emit(EmitStrategy::OnWindowClose).count_with("counts")).to("decisions");
+        })
+    };
+    let (site, start) = (Site::new(1), ago(HOUR));
+    site.write("payments", [("a", 1, start)]);
+    let old = site.up(site.v(1), counting()).await;
+    site.expire("v1-millstream-journal-payments");
+    let new = site.up(site.v(2), counting()).await;
+    tokio::time::sleep(millis(100)).await;
+    let rejection = site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "until event time reaches");
+    site.write("payments", [("b", 1, start + MINUTE)]);
+    settle(&old).await;
+    settle(&new).await;
+    site.promote("v2").await;
+    assert_eq!(site.values("decisions", "a"), [1]);
+}

@@ -22,7 +22,7 @@ fn rewrite(site: &Site, change: impl FnOnce(&mut Value)) {
 
 /// Leaves only the fields that 06cfba37 has.
 fn as_released(json: &mut Value) {
-    let added = "calls_after tombstone_journals rows written_until expiring_tables paths lacks_rows replaced_before history_before has_unknown_history findings";
+    let added = "calls_after tombstone_journals rows written_until released lost_clock expiring_tables paths lacks_rows replaced_before history_before has_unknown_history findings";
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|name, _| !added.split(' ').any(|added| added == name));
         fields.values_mut().for_each(as_released);

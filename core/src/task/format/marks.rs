@@ -34,6 +34,9 @@ pub struct VersionMarks {
     pub(crate) cursor: Cursor,
     /// One more than the source offset since which the version has noted its failures, or zero.
     pub(crate) counted: i64,
+    /// If a function extracts the event time: one more than the offset of the last record, and the time of that record.
+    pub sampled: i64,
+    pub sampled_ms: i64,
 }
 
 impl VersionMarks {
@@ -52,7 +55,7 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 12] {
+    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 14] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
@@ -66,6 +69,8 @@ impl VersionMarks {
             ("#v-time", &mut self.cursor.written_ms),
             ("#v-seal", &mut self.cursor.sealed),
             ("#v-once", &mut self.counted),
+            ("#v-last", &mut self.sampled),
+            ("#v-when", &mut self.sampled_ms),
         ]
     }
 }

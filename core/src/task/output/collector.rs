@@ -21,7 +21,6 @@ use super::{
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
     dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, Topology, repeats},
-    dsl::topology::manifest::HELD_RECORDS,
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
     task::format::journal::Withheld,
 };
@@ -269,12 +268,14 @@ impl Collector for TaskCollector {
         })
     }
 
-    fn withhold_call(&self, operator: &str, input: Option<&[u8]>) -> Result<(), CollectorError> {
+    fn withhold_call(
+        &self,
+        operator: &str,
+        store: Option<StoreIndex>,
+        input: Option<&[u8]>,
+    ) -> Result<(), CollectorError> {
         let Some(withholding) = &mut *self.withholding.borrow_mut() else {
             return Ok(());
-        };
-        let is_own = |changelog: &&TargetTopic| {
-            (changelog.name.rsplit_once(HELD_RECORDS)).is_some_and(|(name, _)| name.ends_with(operator))
         };
         let clock = self.stamper.current().time();
         let call = Withheld {
@@ -284,8 +285,12 @@ impl Collector for TaskCollector {
             clock,
             value: input,
         };
-        let changelog = self.changelogs.iter().flatten().find(is_own);
+        let changelog = store.and_then(|store| self.changelogs.get(store.0 as usize)?.as_ref());
         withholding.send_call(self, call, changelog).map_err(collector_error)
+    }
+
+    fn replace_distance(&self, distance: Option<i64>) -> Option<i64> {
+        std::mem::replace(&mut self.withholding.borrow_mut().as_mut()?.distance, distance)
     }
 
     fn stamp(&self, is_new: bool) -> (Stamp, usize) {

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 use super::{TargetTopic, TaskCollector, partition_of};
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord},
-    dsl::engine::{OutgoingRecord, Stamp},
+    dsl::engine::{OutgoingRecord, Stamp, following::DELAYED},
     state::Headers,
-    task::format::journal::{OUTPUT_PARTITION, Withheld, results_topic, rows_topic},
+    task::format::journal::{DISTANCE, OUTPUT_PARTITION, Withheld, results_topic, rows_topic},
 };
 
 pub(crate) struct Withholding {
     results: TargetTopic,
     /// The output topics that are tables, each with the topic of its rows.
     tables: Vec<(String, TargetTopic)>,
-    /// A live version withholds only the results of these topics, each up to a clock.
-    until: Option<BTreeMap<String, i64>>,
+    /// A live version withholds only the results of these topics, each up to a clock, and with the flag only delayed ones.
+    until: Option<BTreeMap<String, (i64, bool)>>,
+    /// The [distance](DELAYED) of the current result, if its operator has given one.
+    pub(super) distance: Option<i64>,
     value: Vec<u8>,
 }
 
@@ -24,22 +26,26 @@ impl Withholding {
         collector: &TaskCollector,
         application_id: &str,
         tables: &[String],
-        until: Option<&BTreeMap<String, i64>>,
+        until: Option<BTreeMap<String, (i64, bool)>>,
     ) -> Option<Self> {
         let rows = |topic| collector.copy_target(rows_topic(application_id, topic), Some(topic));
-        (!tables.is_empty() || until.is_none_or(|until| !until.is_empty())).then(|| Self {
+        (!tables.is_empty() || until.as_ref().is_none_or(|until| !until.is_empty())).then(|| Self {
             results: collector.copy_target(results_topic(application_id), None),
             tables: tables
                 .iter()
                 .map(|topic| (topic.clone(), rows(topic.as_str())))
                 .collect(),
-            until: until.cloned(),
+            until,
+            distance: None,
             value: Vec::new(),
         })
     }
 
     pub(super) fn applies_to(&self, topic: &str, cause: Stamp) -> bool {
-        (self.until.as_ref()).is_none_or(|until| until.get(topic).is_some_and(|clock| cause.time() <= *clock))
+        let is_written = |&(clock, only_delayed): &(i64, bool)| {
+            cause.time() <= clock && (!only_delayed || self.distance == Some(DELAYED))
+        };
+        (self.until.as_ref()).is_none_or(|until| until.get(topic).is_some_and(is_written))
     }
 
     pub(super) fn keep_row(
@@ -113,6 +119,12 @@ impl Withholding {
         }
         .write(&mut self.value);
         let (spread, pair) = (|count| task_partition % count, (key, Some(&*self.value)));
+        let marked = self.distance.map(|distance| {
+            let marked = headers.clone();
+            marked.add(DISTANCE, Some(&distance.to_be_bytes()));
+            marked
+        });
+        let headers = marked.as_ref().unwrap_or(headers);
         let result = collector.copy_for(&self.results, spread, pair, collector.wall_ms(), headers)?;
         if !self.tables.is_empty() {
             // A handler may skip the record, which must then be in neither topic.

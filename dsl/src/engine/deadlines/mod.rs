@@ -87,6 +87,18 @@ impl Expiry {
         Ok(self.is_expired(timestamp) && self.rows.time_of(key)?.is_none())
     }
 
+    /// Whether a write would leave a row whose expiry the previous live version has already written.
+    #[inline]
+    pub(crate) fn has_expired_in_peer(
+        &self,
+        cx: &TaskContext,
+        key: &[u8],
+        timestamp: i64,
+    ) -> millstream_state::Result<bool> {
+        let has_expired = |time| cx.is_released(self.rows.name(), time);
+        Ok(has_expired(timestamp) && self.rows.time_of(key)?.is_none_or(has_expired))
+    }
+
     /// From the first call on, a row that is due by the wall clock also waits for a record that has arrived after its
     /// due time. It therefore outlasts any backlog.
     pub(crate) fn observe_arrival(&self, time: i64) {

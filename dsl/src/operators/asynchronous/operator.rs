@@ -194,14 +194,14 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     fn withhold(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
         let sequence = self.withheld.replace(self.withheld.get() + 1);
         let Ok(Some(mut held)) = self.to_held(cx, record, sequence) else {
-            return cx.withhold_call(&self.name, None);
+            return cx.withhold_call(&self.name, None, None);
         };
         if !cx.requests.plan.exits.contains_key(&self.name) {
             held.cancel_reply();
         }
         let mut row = self.buffer.borrow_mut();
         held.encode(&mut row);
-        cx.withhold_call(&self.name, Some(&row))
+        cx.withhold_call(&self.name, Some(self.storage.index()), Some(&row))
     }
 
     fn hold(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {

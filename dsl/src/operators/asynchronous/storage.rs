@@ -30,6 +30,10 @@ pub(super) struct Storage {
 }
 
 impl Storage {
+    pub(super) fn index(&self) -> millstream_state::StoreIndex {
+        self.store.index()
+    }
+
     pub(super) fn new(node: Arc<str>, store: Rc<KeyValueStore>) -> Self {
         Self {
             node,

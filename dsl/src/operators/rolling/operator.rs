@@ -95,6 +95,7 @@ impl<V: 'static> Rolling<V> {
             grace_ms: 0,
             holds: false,
             backdates_ms: 0,
+            shape: Default::default(),
         };
         let definition = Arc::new(Definition {
             plan,

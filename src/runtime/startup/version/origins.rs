@@ -227,7 +227,10 @@ pub(super) async fn inherit(
     let mut starts = BTreeMap::new();
     for topic in version.program.sources.intersection(&live.program.sources) {
         let journal = head(session, &journal_topic(leader, topic)).await?;
-        let origin = inherited_origin(session, topology, (live, &manifest, &cut_overs), topic, &journal).await?;
+        let mut origin = inherited_origin(session, topology, (live, &manifest, &cut_overs), topic, &journal).await?;
+        if origin.lost_before.is_some() && origin.lost_clock.is_none() {
+            origin.lost_clock = clock_of(session, leader)?;
+        }
         version.origins.insert(topic.clone(), origin);
         starts.insert(topic.clone(), journal.starts);
     }
@@ -237,6 +240,17 @@ pub(super) async fn inherit(
         tables: version.program.tables.clone(),
     });
     Ok(())
+}
+
+/// Returns the highest clock that a version has committed, unless its group may not be described.
+fn clock_of(session: &mut Session<'_>, id: &str) -> AttemptResult<Option<i64>> {
+    let offsets = match session.committed(id) {
+        Err(Failure::Fatal(_)) => return Ok(None),
+        offsets => offsets?.into_values(),
+    };
+    Ok(offsets
+        .map(|offset| VersionMarks::of_offset(&offset.metadata).clock_ms)
+        .max())
 }
 
 async fn inherited_origin(
@@ -285,6 +299,7 @@ async fn inherited_origin(
         partitions,
         whole_since: known.unwrap_or(before.whole_since).max(lost.max(cut_over).unwrap_or(0)),
         lost_before: lost.filter(|_| cut_over.is_none()),
+        lost_clock: before.lost_clock.filter(|_| lost == before.lost_before),
         lacks_rows: lacks_rows && cut_over.is_none(),
         replaced_before: before.replaced_before.max(lost.filter(|_| cut_over.is_some())),
         history_before: before.history_before.max(cut_overs.get(topic).copied()),

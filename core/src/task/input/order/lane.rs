@@ -143,7 +143,7 @@ impl Lane {
                 });
                 let at = |stamp| position_of((stamp, WriterId::default()));
                 match next {
-                    Next::Record(stamp) if stamp.time() <= source.until => head = head.min(at(stamp)),
+                    Next::Record(stamp) if stamp.time() <= source.seal.until() => head = head.min(at(stamp)),
                     Next::Record(stamp) => bound = bound.min(at(source.bound_while_stopped(stamp, input.position))),
                     Next::Bound(stamp) => bound = bound.min(at(stamp)),
                 }

@@ -8,6 +8,7 @@ use super::{
     idleness::{Activity, RECOVERABLE_MS},
     milestone::Milestone,
     sorting::Sorter,
+    version::Seal,
 };
 use crate::{
     clock::millis,
@@ -59,12 +60,7 @@ pub(in crate::task::input) struct Source {
     /// The wall-clock time since which the partition has been read to its end and far behind the horizon.
     pub(super) behind_since_ms: Option<i64>,
     pub(super) scan: Scan,
-    /// During a promotion, the last time that may be processed, or -1 for none.
-    pub(super) until: i64,
-    /// Whether the further records belong to the next live version. A sorter may still restore and release earlier ones.
-    pub(super) is_at_seal: bool,
-    /// The promise with which a promotion has stopped the partition.
-    pub(super) sealed: Stamp,
+    pub(super) seal: Seal,
     /// Whether a late record gets a stamp after `complete` instead of overtaking other records. Its place in the order then
     /// depends only on that stamp, which a journal can store.
     pub(super) restamps_late_records: bool,
@@ -110,7 +106,6 @@ impl Source {
             max_fetched_ms: time,
             newest_ms: time,
             wall_ms,
-            until: i64::MAX,
             floor: -1,
             ..Self::default()
         }
@@ -172,7 +167,9 @@ impl Source {
             .sorter
             .as_ref()
             .map_or(-1, |sorter| sorter.watermark().saturating_sub(1));
-        self.complete.reached.max(sorted_ms.min(self.until).min(self.wall_ms))
+        self.complete
+            .reached
+            .max(sorted_ms.min(self.seal.until()).min(self.wall_ms))
     }
 
     /// Notes whether the partition is active. Returns whether only newer end offsets can show that it is idle.
@@ -196,7 +193,7 @@ impl Source {
 
     /// Advances `complete` by a horizon with this `time` and end offset.
     pub(super) fn follow(&mut self, (mut time, end): (i64, i64), position: i64) {
-        let limit = self.until.max(self.complete.reached);
+        let limit = self.seal.until().max(self.complete.reached);
         // Timestamps in seconds advance too, but never reach the others.
         let is_in_seconds = time > YEAR_2001_MS && (YEAR_2001_MS / 1_000..YEAR_2001_MS / 10).contains(&self.newest_ms);
         self.activity.is_active &= !is_in_seconds;
@@ -279,9 +276,9 @@ impl Source {
         time
     }
 
-    /// Returns whether the promotion in progress has stopped the partition. The promise of an earlier one has passed.
+    /// Returns whether the promotion in progress has stopped the partition.
     pub(super) fn is_sealed(&self) -> bool {
-        self.until < 0 && self.sealed.time() > self.complete.reached.max(0)
+        matches!(self.seal, Seal::Sealed(_))
     }
 
     pub(super) fn is_trusted(&self, clock: i64) -> bool {
@@ -388,7 +385,7 @@ impl Source {
 
     /// Returns the lowest stamp that a record from `position` on can have.
     pub(super) fn bound(&self, position: Option<i64>) -> Stamp {
-        let complete = Stamp::after(self.complete.reached).max(self.sealed);
+        let complete = Stamp::after(self.complete.reached).max(self.seal.promise());
         match position {
             Some(position) if self.time >= 0 => Stamp::new(self.time, self.origin, position).max(complete),
             _ => complete,

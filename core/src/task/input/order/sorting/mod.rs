@@ -266,8 +266,8 @@ impl Input {
                 return Ok(Next::Bound(source.held_stamp((sorter.last_released.0, 0))));
             }
             // The live version decides where a promotion stops, so a follower with a shorter bound must read on.
-            let watermark = match follows && source.until >= 0 {
-                true => sorter.watermark().min(source.until),
+            let watermark = match follows && source.seal.until() >= 0 {
+                true => sorter.watermark().min(source.seal.until()),
                 false => sorter.watermark(),
             };
             let held = first.map(|first| source.held_stamp(first));
@@ -275,7 +275,7 @@ impl Input {
             if let Some(held) = held.filter(|held| held.time() <= watermark || sorter.is_detached) {
                 return Ok(Next::Record(held));
             }
-            let times = match source.until >= 0 && !source.is_at_seal {
+            let times = match source.seal.takes_records() {
                 true => self.head_times(sorter, graph, task)?,
                 false => None,
             };
@@ -289,7 +289,7 @@ impl Input {
             let Some((timestamp, time)) = times else {
                 let bound = source
                     .bound(position)
-                    .max(source.held_stamp((watermark.min(source.until), position.unwrap_or(0))));
+                    .max(source.held_stamp((watermark.min(source.seal.until()), position.unwrap_or(0))));
                 return Ok(held
                     .filter(|held| *held <= bound)
                     .map_or(Next::Bound(bound), Next::Record));
@@ -372,7 +372,9 @@ impl Input {
         let record = held.record();
         let admit = || graph.admit(self.source, record, timestamp, earlier);
         let admitted = match &mut self.journal {
-            Some(journal) => journal.counted.admit_once(graph, (&self.partition, &record), admit),
+            Some(journal) => journal
+                .counted
+                .admit_once(graph, (&self.partition, self.source, record), admit),
             None => admit(),
         };
         match admitted {

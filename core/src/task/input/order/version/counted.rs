@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{
-        ProcessError, RawRecord, TaskGraph,
-        following::{Admission, Admitted},
+        ProcessError, ProcessErrorKind, RawRecord, SourceIndex, TaskGraph,
+        following::{Admission, Admitted, JOURNALED},
         repeats,
     },
     task::input::Input,
@@ -22,6 +22,7 @@ pub(in crate::task::input::order) struct Counted {
     /// The first offset and the length of each range that begins and ends with a failure. All other records have counted.
     pub(super) failed: BTreeMap<i64, i64>,
     pub(super) skips_replays: bool,
+    pub(super) is_follower: bool,
 }
 
 impl Counted {
@@ -31,25 +32,35 @@ impl Counted {
             from: Some(metadata.version.counted - 1).filter(|offset| *offset >= 0),
             failed: metadata.failed_offsets.clone(),
             skips_replays: false,
+            is_follower: false,
         }
     }
 
-    /// Calls `admit`, unless the record is the replay of one that has counted.
+    /// Calls `admit`, unless the record is the replay of one that has counted, or may have.
     #[inline]
     pub(in crate::task::input::order) fn admit_once(
         &mut self,
         graph: &TaskGraph,
-        (source, record): (&TopicPartition, &RawRecord<'_>),
+        (source, index, record): (&TopicPartition, SourceIndex, RawRecord<'_>),
         admit: impl FnOnce() -> Result<Admitted, Box<ProcessError>>,
     ) -> Result<Admitted, Box<ProcessError>> {
         if self.skips_replays
-            && let Some(original) = graph.replayed_offset((&source.topic, source.partition), record)
+            && let Some(original) = graph.replayed_from_peer((&source.topic, source.partition), &record)
         {
             let place = format!("{}-{}, offset {}", source.topic, source.partition, record.offset);
-            match self.has_counted(original) {
-                Some(false) => {}
-                None => repeats::warn(UNKNOWN, place),
-                Some(true) => {
+            match self.failed.range(..=original).next_back() {
+                Some((first, length)) if original == *first || original == first + length - 1 => {}
+                // The live version has processed the replay, so no handler may leave it out.
+                Some((first, length)) if original < first + length && self.is_follower => {
+                    let reason = format!("{UNCERTAIN}; retire this follower, and start one with a new application ID");
+                    return Err(ProcessError::new(ProcessErrorKind::Other, &source.topic, reason));
+                }
+                Some((first, length)) if original < first + length => {
+                    let reason = format!("{UNCERTAIN}; if it has not, replay it without the header {JOURNALED}");
+                    return graph.refuse(index, record, reason).map(|()| Admitted::default());
+                }
+                _ if self.from.is_none_or(|from| original < from) => repeats::warn(UNKNOWN, place),
+                _ => {
                     repeats::warn(SKIPPED, place);
                     return Ok(Admitted {
                         admission: Admission::Processed,
@@ -63,14 +74,6 @@ impl Counted {
             self.add_failure(record.offset);
         }
         Ok(admitted)
-    }
-
-    fn has_counted(&self, offset: i64) -> Option<bool> {
-        match self.failed.range(..=offset).next_back() {
-            Some((first, length)) if offset == *first || offset == first + length - 1 => Some(false),
-            Some((first, length)) if offset < first + length => None,
-            _ => (self.from? <= offset).then_some(true),
-        }
     }
 
     #[cold]
@@ -96,6 +99,8 @@ impl Counted {
     }
 }
 
+const UNCERTAIN: &str = "the record is a replayed dead letter of another version, and this version has had too many failures to know \
+    whether it has counted the original";
 const UNKNOWN: &str =
     "a replayed dead letter is processed; if its original has not failed in this version, it counts twice";
 const SKIPPED: &str =

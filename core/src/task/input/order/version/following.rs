@@ -178,6 +178,7 @@ impl Input {
         // A version that has been sealed has taken part in a promotion.
         let has_peers = instruction.follows.is_some() || journal.cursor.sealed > 0;
         journal.counted.skips_replays = has_peers && !is_among(&instruction.stateless_sources);
+        journal.counted.is_follower = instruction.follows.is_some();
         if std::mem::replace(&mut journal.role_since, instruction.role_since) == instruction.role_since {
             return;
         }

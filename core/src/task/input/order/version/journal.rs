@@ -42,6 +42,8 @@ pub(in crate::task::input) struct Journal {
     /// The stamp of the first record that was read from the source after the journal of a dead version.
     pub(super) left_over_ms: Option<i64>,
     pub(in crate::task::input::order) counted: Counted,
+    /// See [`VersionMarks::sampled`].
+    pub(super) sample: Option<(i64, i64)>,
     pub(super) role_since: i64,
     pub(super) epoch: i64,
     pub(super) cursor: Cursor,
@@ -115,7 +117,7 @@ impl Writer {
 }
 
 impl Journal {
-    pub(super) fn open(input: &Input, topic: String, collector: Rc<TaskCollector>) -> Self {
+    pub(super) fn open(input: &Input, topic: String, collector: Rc<TaskCollector>, extracts_time: bool) -> Self {
         let opened = input.metadata().version;
         let has_processed = input.feed != Feed::History && input.partition_time >= input.feed.cut_over().unwrap_or(0);
         Self {
@@ -134,6 +136,7 @@ impl Journal {
             last_entry: None,
             left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
             counted: Counted::open(input),
+            sample: extracts_time.then_some((opened.sampled, opened.sampled_ms)),
             role_since: 0,
             epoch: opened.epoch,
             cursor: opened.cursor,
@@ -182,6 +185,13 @@ impl Journal {
     fn is_at_history(&self, input: &Input) -> bool {
         let entry = self.buffered.front().and_then(|head| head.entry);
         input.feed == Feed::History || matches!(entry, Some((EntryKind::History, _)))
+    }
+
+    /// Notes the event time of the head record, so that a promotion can tell whether another version gives it the same.
+    fn take_sample(&mut self, input: &Input, offset: i64, timestamp: i64) {
+        if self.sample.is_some() && timestamp >= 0 && !self.is_at_history(input) {
+            self.sample = Some((offset + 1, timestamp));
+        }
     }
 
     fn written_ms(&self) -> i64 {
@@ -286,6 +296,7 @@ impl Input {
             return Ok(());
         };
         let logged = log_head(self, &mut journal, (admission, None), None);
+        journal.take_sample(self, offset, timestamp);
         pass_logged(self, &mut journal, (offset, -1), timestamp);
         self.journal = Some(journal);
         self.prepare_head();
@@ -346,7 +357,9 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     let admit = || graph.admit(input.source, record, timestamp, earlier);
     let admitted = match journal.is_at_history(input) {
         true => admit(),
-        false => journal.counted.admit_once(graph, (&input.partition, &record), admit),
+        false => journal
+            .counted
+            .admit_once(graph, (&input.partition, input.source, record), admit),
     };
     let admitted = match admitted {
         Err(e) if e.is_deferral() => return Ok(false),
@@ -358,6 +371,7 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     };
     log_head(input, journal, (admitted.admission, admitted.first_attempt_ms), clock)?;
     let (stamp, _) = graph.context().collector().stamp(false);
+    journal.take_sample(input, offset, timestamp);
     pass_logged(input, journal, (offset, timestamp), stamp.time());
     Ok(true)
 }

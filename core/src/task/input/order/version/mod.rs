@@ -15,7 +15,8 @@ pub(super) use journal::process;
 use super::{InputOrder, MarkerTargets, Stamp, TaskOrder};
 pub use crate::task::format::{
     journal::{
-        Entry, EntryKind, OUTPUT_PARTITION, TRAILER, Withheld, journal_topic, results_topic, rows_topic, versions_topic,
+        DISTANCE, Entry, EntryKind, OUTPUT_PARTITION, TRAILER, Withheld, journal_topic, results_topic, rows_topic,
+        versions_topic,
     },
     marks::VersionMarks,
 };
@@ -50,6 +51,9 @@ pub struct Instruction {
     pub tables: Vec<String>,
     /// Output topics, each with the clock up to which an earlier version has written the results that are due in this one.
     pub written_until: BTreeMap<String, i64>,
+    /// Those of these topics for which that clock applies only to held records. Each has the store that holds them, and the
+    /// timestamp up to which the earlier version has released them.
+    pub released: BTreeMap<String, (String, i64)>,
     /// The sources whose journals get a tombstone for a tombstone, so that compaction removes its key.
     pub tombstone_journals: Vec<String>,
     /// The sources whose records stay in no store.
@@ -79,6 +83,45 @@ fn seal_promise(id: i64, clock: i64) -> Stamp {
     Stamp::from_parts(clock + 1, id.unsigned_abs())
 }
 
+/// How far a promotion has stopped a source partition.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Seal {
+    #[default]
+    Open,
+    Paused,
+    /// It processes the records up to this clock.
+    Draining(i64),
+    /// The further records belong to the next live version. A sorter still restores and releases those up to this clock.
+    Reached(i64),
+    /// It has stopped with this promise.
+    Sealed(Stamp),
+}
+
+impl Seal {
+    /// Returns the last time that may be processed, or -1 for none.
+    #[inline]
+    pub(super) fn until(self) -> i64 {
+        match self {
+            Self::Open => i64::MAX,
+            Self::Draining(clock) | Self::Reached(clock) => clock,
+            Self::Paused | Self::Sealed(_) => -1,
+        }
+    }
+
+    #[inline]
+    pub(super) fn takes_records(self) -> bool {
+        matches!(self, Self::Open | Self::Draining(_))
+    }
+
+    #[inline]
+    pub(super) fn promise(self) -> Stamp {
+        match self {
+            Self::Sealed(promise) => promise,
+            _ => Stamp::default(),
+        }
+    }
+}
+
 pub(super) struct TaskVersion {
     instruction: Arc<Instruction>,
     /// The last step that the task has completed.
@@ -104,30 +147,36 @@ impl TaskOrder {
         version.instruction = instruction.clone();
         let is_follower = instruction.follows.is_some();
         ops.graph.skip_side_effects(is_follower);
-        let (id, until) = (&instruction.application_id, &instruction.written_until);
-        let withholding = Withholding::new(
-            &self.collector,
-            id,
-            &instruction.tables,
-            (!is_follower).then_some(until),
-        );
+        let released = instruction.released.values().filter(|_| !is_follower);
+        ops.graph.keep_released(released.cloned().collect());
+        let written =
+            |(topic, clock): (&String, &i64)| (topic.clone(), (*clock, instruction.released.contains_key(topic)));
+        let until = (!is_follower).then(|| instruction.written_until.iter().map(written).collect());
+        let withholding = Withholding::new(&self.collector, &instruction.application_id, &instruction.tables, until);
         self.collector.withhold(withholding);
         for input in &mut *inputs {
             let InputOrder::Source(source) = &mut input.order else {
                 continue;
             };
-            source.is_at_seal = false;
-            source.until = match instruction.step {
-                Step::Run => i64::MAX,
-                Step::Pause(_) | Step::Hold => -1,
-                Step::Drain { clock, .. } => clock,
+            source.seal = match instruction.step {
+                Step::Run => Seal::Open,
+                Step::Hold if source.is_sealed() => source.seal,
+                Step::Pause(_) | Step::Hold => Seal::Paused,
+                Step::Drain { clock, .. } => Seal::Draining(clock),
             };
             let topic = ops.graph.sources()[input.source.0 as usize].name();
+            let declared = &self.topology.history_plan().journal;
             if input.journal.is_none() {
                 let own = journal_topic(&instruction.application_id, topic);
-                input.journal = Some(Box::new(Journal::open(input, own, self.collector.clone())));
+                let extracts_time = declared.extracted_times.contains_key(topic);
+                input.journal = Some(Box::new(Journal::open(
+                    input,
+                    own,
+                    self.collector.clone(),
+                    extracts_time,
+                )));
             }
-            let corrector = self.topology.history_plan().journal.corrections.get(topic);
+            let corrector = declared.corrections.get(topic);
             input.take_role(instruction, corrector.filter(|_| is_follower).cloned());
             input.stop_if_sealed(&instruction.step);
             input.prepare_head();
@@ -242,6 +291,7 @@ impl TaskOrder {
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
             marks.counted = journal.counted.from.map_or(0, |offset| offset + 1);
+            (marks.sampled, marks.sampled_ms) = journal.sample.unwrap_or_default();
             if input.feed.is_waiting() {
                 marks.journaled = -1;
             }
@@ -293,15 +343,14 @@ impl Input {
         else {
             return false;
         };
-        let is_sealed = journal.cursor.sealed >= *id && source.until >= 0;
-        if is_sealed {
-            source.is_at_seal = true;
-            source.complete.reached = source.complete.reached.max(*clock);
+        if journal.cursor.sealed < *id || source.is_sealed() {
+            return false;
         }
-        let stops = is_sealed && !holds_earlier_records;
-        if stops {
-            (source.until, source.sealed) = (-1, seal_promise(*id, *clock));
-        }
-        stops
+        source.complete.reached = source.complete.reached.max(*clock);
+        source.seal = match holds_earlier_records {
+            true => Seal::Reached(*clock),
+            false => Seal::Sealed(seal_promise(*id, *clock)),
+        };
+        !holds_earlier_records
     }
 }
