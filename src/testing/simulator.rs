@@ -45,6 +45,8 @@ pub(super) struct Plan {
     pub(super) rollouts: Vec<Rollout>,
     /// A second version, and whether one promotion is forced.
     pub(super) follower: Option<(Version, Option<InDoubt>)>,
+    /// The topics that lose their records between promotions, once those have been read.
+    pub(super) expiring: Vec<String>,
     /// The topics that are tables, although they keep all records.
     tables: Vec<String>,
     pub(super) instances: usize,
@@ -147,6 +149,7 @@ impl Simulator {
                 earlier_versions: Vec::new(),
                 rollouts: Vec::new(),
                 follower: None,
+                expiring: Vec::new(),
                 tables: Vec::new(),
                 instances: 2,
                 standbys: 0,
@@ -250,6 +253,15 @@ impl Simulator {
         config.adapt_to(&topology);
         let config = Arc::new(config);
         (self.plan.follower, self.plan.tables) = (Some((Version { config, topology }, force)), tables);
+        self
+    }
+
+    /// Deletes the records of these topics between promotions, once they have been read. A journal loses them before the
+    /// follower starts. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expiring(mut self, topics: Vec<String>) -> Self {
+        self.plan.expiring = topics;
         self
     }
 

@@ -45,7 +45,7 @@ impl Checker {
             return Err(format!("after the last instance had stopped, {left}"));
         }
         self.check_no_open_transactions()?;
-        let records = self.check_visible_records()?;
+        let records = self.check_visible_records(plan)?;
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
         // Disks keep the tasks of earlier versions. Check the disks only if each task ID always had the same stores.
@@ -88,21 +88,22 @@ impl Checker {
         Ok(())
     }
 
-    fn check_visible_records(&self) -> CheckResult<Records> {
+    fn check_visible_records(&self, plan: &Plan) -> CheckResult<Records> {
         let mut records = BTreeMap::new();
         for watched in &self.watched {
             let mut of_topic = Vec::new();
             for (partition, seen) in (0..).zip(&watched.seen) {
                 let topic_partition = partition_of(&watched.topic, partition);
                 let found = read(&self.cluster, &topic_partition, Isolation::ReadCommitted, 0)?;
-                if found != *seen {
+                let may_expire = plan.expiring.iter().any(|topic| **topic == *watched.topic);
+                if found != *seen && !(may_expire && seen.ends_with(&found)) {
                     return Err(format!(
                         "committed records of {}-{partition} are not those that were seen before",
                         watched.topic
                     ));
                 }
                 self.observe_committed(&topic_partition, &found)?;
-                of_topic.extend(found);
+                of_topic.extend_from_slice(seen);
             }
             records.insert(watched.topic.clone(), of_topic);
         }

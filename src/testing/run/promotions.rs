@@ -3,7 +3,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use super::{MS, SECOND, Simulation, StepResult, micros};
 use crate::{
-    cluster::{Isolation, TopicPartition},
+    cluster::{Cluster, Isolation, TopicPartition},
     runtime::{
         io::steps::Steps,
         versions::service::{InDoubt, Phase, Service, versions_topic},
@@ -43,11 +43,9 @@ impl Simulation<'_> {
             next: 0,
             service: Service::default(),
         };
-        for instance in self.instances.iter_mut().skip(1).step_by(2) {
-            (instance.config, instance.topology) = (versions[1].config.clone(), versions[1].topology.clone());
-        }
         let rounds = 1 + self.random_below(4);
         let share_us = micros(self.plan.fault_period) / (rounds + 2);
+        self.start_follower(&versions, share_us)?;
         for round in (0..rounds).rev() {
             let pause_us = self.random_below(share_us);
             self.advance(self.now() + pause_us, |_| Ok(false))?;
@@ -55,6 +53,7 @@ impl Simulation<'_> {
                 self.recover()?;
             }
             self.observe(&mut observer)?;
+            self.expire(&versions, false)?;
             let mut promotion = Promotion::of(observer.other(&versions));
             if let Some(in_doubt) = force.filter(|_| round == 0) {
                 self.advance(self.now() + share_us / 2, |_| Ok(false))?;
@@ -95,6 +94,54 @@ impl Simulation<'_> {
         self.checker.follow(&observer.service.live);
         self.checker.expect_version(plan);
         Ok(())
+    }
+
+    /// If topics expire, the first version runs alone for a while.
+    fn start_follower(&mut self, versions: &[Version; 2], input_us: u64) -> StepResult {
+        let starts_late = !self.plan.expiring.is_empty();
+        if starts_late {
+            self.recover()?;
+            self.advance(self.now() + input_us / 2, |_| Ok(false))?;
+            self.expire(versions, true)?;
+        }
+        let now = self.now();
+        for instance in self.instances.iter_mut().skip(1).step_by(2) {
+            if starts_late {
+                instance.kill(now);
+                instance.disk.erase();
+            }
+            (instance.config, instance.topology) = (versions[1].config.clone(), versions[1].topology.clone());
+        }
+        Ok(())
+    }
+
+    /// Deletes the records of the expiring topics that the checker has seen, and that no version has yet to commit.
+    fn expire(&mut self, versions: &[Version; 2], includes_journals: bool) -> StepResult {
+        if self.plan.expiring.is_empty() {
+            return Ok(());
+        }
+        self.checker.check_progress()?;
+        let ids = versions.each_ref().map(|version| &version.config.application_id);
+        let committed = Vec::from_iter(ids.iter().flat_map(|id| self.cluster.committed_offsets(id)));
+        let mut ends = Vec::new();
+        for topic in &self.plan.expiring {
+            let is_journal = self.plan.topics.iter().all(|(name, _)| name != topic);
+            let is_input = self.plan.input.iter().any(|input| *input.topic == **topic);
+            for partition in self.checker.partitions(topic)? {
+                let offsets = committed.iter().filter(|offset| offset.partition == partition);
+                let end = match is_input {
+                    true => offsets.map(|offset| offset.offset).min().unwrap_or(0),
+                    false => self.checker.bounds(&partition, Isolation::ReadCommitted)?.1,
+                };
+                ends.extend((end > 0 && (includes_journals || !is_journal)).then_some((partition, end)));
+            }
+        }
+        let deleted =
+            (self.cluster.admin("retention")).and_then(|mut admin| admin.delete_records(&ends, Duration::ZERO));
+        if !ends.is_empty() {
+            lock(&self.world).count_event("topics expired");
+        }
+        deleted.map_err(|error| format!("records cannot be deleted: {error}"))
     }
 
     fn promote_without_faults(

@@ -47,7 +47,8 @@ fn unlabelled(within: u64) -> Topology {
             builder.stream::<String, i64>("labels"),
         );
         let joiner = |n: &i64, label: Option<&i64>| n + label.map_or(0, |_| 100);
-        (payments.left_join_stream(&labels, joiner, JoinWindows::of(minutes(within)))).to("decisions");
+        (payments.left_join_stream(&labels, joiner, JoinWindows::of(minutes(within)).grace(minutes(0))))
+            .to("decisions");
     })
 }
 
@@ -200,7 +201,7 @@ async fn another_ttl_expires_each_row_once_and_never_after_its_update() {
         assert_eq!(run.site.values("decisions", "c"), renewed);
         assert_eq!(
             run.site.values("decisions", "d"),
-            [],
+            [0; 0],
             "one of the versions takes it for expired"
         );
     }

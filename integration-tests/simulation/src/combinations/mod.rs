@@ -24,8 +24,9 @@ mod sorted;
 mod versions;
 mod warm_start;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use millstream::testing::{Faults, Run, Simulator};
 
@@ -234,6 +235,8 @@ pub struct Combination {
     follower: Option<(Plan, Results)>,
     /// Why an exact topology cannot be run and compared.
     violation: Option<String>,
+    /// How the versions of its last run have differed, and their verdicts.
+    differences: Mutex<BTreeSet<String>>,
 }
 
 impl Combination {
@@ -307,6 +310,7 @@ impl Combination {
                 results,
                 follower,
                 violation: None,
+                differences: Mutex::default(),
             },
             None => Self::new(seed, plan, results),
         })
@@ -325,6 +329,7 @@ impl Combination {
             results,
             follower: None,
             violation,
+            differences: Mutex::default(),
         }
     }
 
@@ -335,6 +340,7 @@ impl Combination {
             outcomes.extend(partitions::exemption(&self.plan));
         }
         outcomes.extend(sorted::properties(&self.plan));
+        outcomes.extend(self.differences.lock().unwrap_or_else(PoisonError::into_inner).clone());
         outcomes
             .into_iter()
             .filter(|_| self.plan.is_only_exact())
@@ -365,8 +371,8 @@ impl Combination {
             Some((plan, results)) if self.plan.sorting.is_none() => versions::run(
                 self.seed,
                 [(&self.plan, &self.results), (plan, results)],
-                adjust,
-                keeps_trace,
+                (adjust, keeps_trace),
+                &mut self.differences.lock().unwrap_or_else(PoisonError::into_inner),
             ),
             _ => self.run_cases(adjust, keeps_trace),
         }

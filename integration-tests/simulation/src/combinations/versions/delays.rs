@@ -1,113 +1,168 @@
-//! Two versions that differ in their delays, event times, partition counts and sources. The check knows nothing of the clocks of the switches:
-//! unless a plan has a finding for an output, each window and each payment has exactly one result there, from either version.
-use std::collections::BTreeMap;
+//! Two versions that differ in their delays, event times, partition counts, sources and corrections, on topics that expire.
+//! `expected.rs` checks their results.
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
-use millstream::versions::InDoubt;
+use millstream::versions::{Correction, InDoubt};
 
 use super::super::super::scenarios::{SeedRng, pick};
-use super::super::compare::decode_number;
+use super::super::plan::APPLICATION;
 use super::{INPUT_MS, ORIGIN};
 
 const PAYMENTS: i64 = 60;
 /// The event time between two payments, and the size or gap of the windows.
 const STEP_MS: i64 = 100;
-const WINDOW_MS: i64 = 400;
+pub(super) const WINDOW_MS: i64 = 400;
+/// The cards below this are ordinary. The others reach no window, timer or TTL, and match no refund.
+pub(super) const CARDS: i64 = 5;
+/// The cards of the first two payments, which a correction can change and drop.
+pub(super) const REPLACED_CARD: i64 = 5;
+pub(super) const ERASED_CARD: i64 = 6;
+/// The card of the payments that arrive out of order.
+const LATE_CARD: i64 = 7;
 /// The key of the last record, which makes all results due.
-const CLOSING_CARD: i64 = 9;
+pub(super) const CLOSING_CARD: i64 = 9;
+/// A correction adds this to the number of a payment.
+pub(super) const CORRECTION: i64 = 1_000;
+/// Stands for the missing side of a join.
+pub(super) const NONE: i64 = 99;
+/// Makes the value of an expiry negative, whatever the shift.
+pub(super) const EXPIRY_MS: i64 = 10_000;
+const SOURCES: [&str; 2] = ["payments", "refunds"];
+const OUTPUTS: [&str; 7] = ["priced", "called", "windows", "reminders", "paired", "recent", "totals"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Program {
+pub(super) enum Emit {
+    OnClose,
+    Suppressed,
+    Updates,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Join {
+    Inner,
+    Left,
+    Outer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Corrects {
+    Nothing,
+    ByKey,
+    ById,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Program {
     window_grace_ms: u64,
-    suppresses: bool,
-    join_grace_ms: u64,
+    pub(super) emit: Emit,
+    price_grace_ms: u64,
+    pub(super) join: Join,
+    /// How much earlier and how much later a refund may be, and the grace period.
+    pub(super) join_ms: [u64; 3],
+    pub(super) ttl_ms: i64,
     timer_ms: u64,
     /// Of a repartition topic after the source.
     partitions: Option<i32>,
-    has_second_source: bool,
-    factor: i64,
+    has_labels: bool,
+    pub(super) factor: i64,
     /// If the event time comes from the value, its distance from the Kafka timestamp.
-    shift_ms: Option<i64>,
+    pub(super) shift_ms: Option<i64>,
+    pub(super) corrects: Corrects,
 }
+
+/// The card and the time after `ORIGIN` of each record. Its value is its index.
+pub(super) type Records = Vec<(i64, i64)>;
 
 #[derive(Debug)]
 pub(super) struct Delays {
-    programs: [Program; 2],
-    has_sessions: bool,
-    /// The card of each payment.
-    cards: Vec<i64>,
+    pub(super) programs: [Program; 2],
+    pub(super) has_sessions: bool,
+    pub(super) payments: Records,
+    pub(super) refunds: Records,
     force: Option<InDoubt>,
-}
-
-fn time_of(payment: i64) -> i64 {
-    ORIGIN + if payment == PAYMENTS { 60_000 } else { payment * STEP_MS }
+    expiring: Vec<String>,
+    /// The payments that a `for_each` has got.
+    pub(super) notified: Arc<Mutex<BTreeSet<i64>>>,
 }
 
 impl Program {
-    fn draw(draw: &mut SeedRng) -> Self {
+    fn draw(draw: &mut SeedRng, join: Join) -> Self {
+        let after_ms = pick(draw, &[200, 600, 1_500]);
+        let is_symmetric = join == Join::Outer && draw.next_below(8) > 0;
+        let before_ms = if is_symmetric {
+            after_ms
+        } else {
+            pick(draw, &[0, 200, 600])
+        };
         Self {
             window_grace_ms: pick(draw, &[0, 100, 750, 2_000]),
-            suppresses: draw.next_below(3) == 0,
-            join_grace_ms: pick(draw, &[100, 1_500, 1_500]),
+            emit: pick(draw, &[Emit::OnClose, Emit::OnClose, Emit::Suppressed, Emit::Updates]),
+            price_grace_ms: pick(draw, &[100, 700, 1_500]),
+            join,
+            join_ms: [before_ms, after_ms, pick(draw, &[0, 0, 500])],
+            ttl_ms: pick(draw, &[300, 700, 1_500]),
             timer_ms: pick(draw, &[250, 900, 900]),
             partitions: pick(draw, &[None, Some(1), Some(3)]),
-            has_second_source: draw.next_below(3) == 0,
-            factor: pick(draw, &[1, 1_000]),
-            shift_ms: None,
-        }
-    }
-}
-
-impl Delays {
-    pub(super) fn draw(draw: &mut SeedRng) -> Self {
-        let first = Program::draw(draw);
-        Self {
-            programs: [
-                first,
-                if draw.next_below(5) == 0 {
-                    first
-                } else {
-                    Program {
-                        shift_ms: pick(draw, &[None, None, None, None, Some(-4_000), Some(4_000)]),
-                        ..Program::draw(draw)
-                    }
-                },
-            ],
-            has_sessions: draw.next_below(3) == 0,
-            cards: (0..PAYMENTS).map(|_| draw.next_below(5) as i64).collect(),
-            force: pick(
-                draw,
-                &[None, None, None, None, Some(InDoubt::Repeat), Some(InDoubt::Omit)],
-            ),
+            has_labels: draw.next_below(3) == 0,
+            factor: pick(draw, &[1, 7]),
+            shift_ms: pick(draw, &[None, Some(0)]),
+            corrects: Corrects::Nothing,
         }
     }
 
-    fn topology(&self, program: Program) -> Result<Topology, String> {
-        let builder = StreamsBuilder::exact();
-        let mut source = Consumed::<i64, i64>::topic("payments");
-        if let Some(shift_ms) = program.shift_ms {
+    fn source(self, topic: &str, records: &Records) -> Consumed<i64, i64> {
+        let (source, records) = (Consumed::<i64, i64>::topic(topic), records.clone());
+        match self.shift_ms {
+            None => source,
             // The simulator expects the clock to end at the highest Kafka timestamp.
-            source = source.event_time(move |n| time_of(*n) + if *n == PAYMENTS { 0 } else { shift_ms });
+            Some(shift_ms) => source.event_time(move |n| match records[(n % CORRECTION) as usize] {
+                (CLOSING_CARD, time) => ORIGIN + time,
+                (_, time) => ORIGIN + time + shift_ms,
+            }),
         }
-        let mut payments = builder.stream(source);
-        let prices = builder.table_with::<i64, i64>("prices", Materialized::named("prices").versioned(hours(1)));
-        let joined = Joined::named("priced").grace(millis(program.join_grace_ms));
-        payments.left_join_with(&prices, |_, n, _| *n, joined).to("priced");
-        if let Some(partitions) = program.partitions {
-            payments = payments.repartition_with(Repartitioned::default().partitions(partitions));
+    }
+
+    fn corrected(self, source: Consumed<i64, i64>) -> Consumed<i64, i64> {
+        let correction = |card: i64| match card {
+            REPLACED_CARD => Correction::Replace(CORRECTION),
+            ERASED_CARD => Correction::Drop,
+            _ => Correction::Keep,
+        };
+        let card_of = |id: Option<&[u8]>| Some(i64::from(*id?.first()? - b'0'));
+        match self.corrects {
+            Corrects::Nothing => source,
+            Corrects::ByKey => source.correct(move |card, _, _| correction(*card)),
+            Corrects::ById => source.correct_by_id(move |_, _, id| correction(card_of(id).unwrap_or(0))),
         }
-        super::called(&payments).to("called");
+    }
+
+    fn pair(self, payments: &KStream<i64, i64>, refunds: &KStream<i64, i64>) -> KStream<i64, i64> {
+        let [before, after, grace] = self.join_ms.map(millis);
+        let windows = JoinWindows::of(after).before(before).grace(grace);
+        let pair =
+            |payment: Option<&i64>, refund: Option<&i64>| payment.unwrap_or(&NONE) * 100 + refund.unwrap_or(&NONE);
+        match self.join {
+            Join::Inner => payments.join_stream(refunds, move |a, b| pair(Some(a), Some(b)), windows),
+            Join::Left => payments.left_join_stream(refunds, move |a, b| pair(Some(a), b), windows),
+            Join::Outer => payments.outer_join_stream(refunds, pair, windows),
+        }
+    }
+
+    /// The value of a result is `(start * 100 + count) * 2`, plus one for an update.
+    fn windows(self, payments: &KStream<i64, i64>, has_sessions: bool) -> KStream<i64, i64> {
         let (cards, length) = (payments.group_by_key(), millis(WINDOW_MS as u64));
         let (grace, store) = (
-            millis(program.window_grace_ms),
+            millis(self.window_grace_ms),
             Materialized::named("counts").caching(false),
         );
-        let emit = match program.suppresses {
-            true => EmitStrategy::OnWindowUpdate,
-            false => EmitStrategy::OnWindowClose,
+        let emit = match self.emit {
+            Emit::OnClose => EmitStrategy::OnWindowClose,
+            Emit::Suppressed | Emit::Updates => EmitStrategy::OnWindowUpdate,
         };
-        let mut counts = match self.has_sessions {
+        let mut counts = match has_sessions {
             true => cards
                 .windowed_by(SessionWindows::of(length).grace(grace))
                 .emit(emit)
@@ -117,24 +172,94 @@ impl Delays {
                 .emit(emit)
                 .count_with(store),
         };
-        if program.suppresses {
+        if self.emit == Emit::Suppressed {
             counts = counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()));
         }
-        let results = counts.to_stream().filter(|_, count| count.is_some());
-        let results = results.map(|w, count| (w.key, (w.window.start - ORIGIN) * 100 + count.unwrap_or(0)));
-        results.to("windows");
+        let (origin, is_update) = (ORIGIN + self.shift_ms.unwrap_or(0), self.emit == Emit::Updates);
+        counts
+            .to_stream()
+            .filter(|_, count| count.is_some())
+            .map(move |w, count| {
+                let result = (w.window.start - origin) * 100 + count.unwrap_or(0);
+                (w.key, result * 2 + i64::from(is_update))
+            })
+    }
+}
+
+impl Delays {
+    pub(super) fn draw(draw: &mut SeedRng) -> Self {
+        let join = pick(draw, &[Join::Inner, Join::Left, Join::Left, Join::Outer]);
+        let first = Program::draw(draw, join);
+        let same = first.shift_ms;
+        let second = Program {
+            shift_ms: pick(draw, &[same, same, same, same, same, Some(-4_000), Some(4_000)]),
+            corrects: pick(
+                draw,
+                &[Corrects::Nothing, Corrects::Nothing, Corrects::ByKey, Corrects::ById],
+            ),
+            ..Program::draw(draw, join)
+        };
+        let mut payment = |n: i64| match n {
+            0 | 1 => (REPLACED_CARD + n, 0),
+            PAYMENTS => (CLOSING_CARD, 60_000),
+            _ if draw.next_below(7) == 0 => (LATE_CARD, n * STEP_MS - pick(draw, &[300, 1_200, 2_500])),
+            _ => (draw.next_below(CARDS as u64) as i64, n * STEP_MS),
+        };
+        let payments = (0..=PAYMENTS).map(&mut payment).collect();
+        let journals = SOURCES.map(|source| format!("{APPLICATION}-millstream-journal-{source}"));
+        let mut expiring = Vec::new();
+        for topics in [&SOURCES.map(String::from)[..], &OUTPUTS.map(String::from)] {
+            expiring.extend_from_slice(if draw.next_below(2) == 0 { topics } else { &[] });
+        }
+        expiring.extend_from_slice(if draw.next_below(4) == 0 { &journals } else { &[] });
+        Self {
+            programs: [first, if draw.next_below(5) == 0 { first } else { second }],
+            has_sessions: draw.next_below(3) == 0,
+            payments,
+            refunds: Vec::from_iter(
+                (1..PAYMENTS / 3).map(|n| (draw.next_below(CARDS as u64) as i64, n * 3 * STEP_MS + 50)),
+            ),
+            force: pick(
+                draw,
+                &[None, None, None, None, Some(InDoubt::Repeat), Some(InDoubt::Omit)],
+            ),
+            expiring,
+            notified: Arc::default(),
+        }
+    }
+
+    fn topology(&self, program: Program) -> Result<Topology, String> {
+        let builder = StreamsBuilder::exact();
+        let amounts = builder.stream(program.corrected(program.source("payments", &self.payments)));
+        let mut payments = amounts.map_values(|n| n % CORRECTION);
+        let prices = builder.table_with::<i64, i64>("prices", Materialized::named("prices").versioned(hours(1)));
+        let joined = Joined::named("priced").grace(millis(program.price_grace_ms));
+        payments.left_join_with(&prices, |_, n, _| *n, joined).to("priced");
+        let refunds = builder.stream(program.source("refunds", &self.refunds));
+        program.pair(&payments, &refunds).to("paired");
+        let totals = amounts.map_values(move |n| (n + 1) * program.factor).group_by_key();
+        let totals = totals.reduce_with(|sum, n| sum + n, Materialized::named("totals").caching(false));
+        totals.to_stream().map_values(|sum| sum.unwrap_or(0)).to("totals");
+        if let Some(partitions) = program.partitions {
+            payments = payments.repartition_with(Repartitioned::default().partitions(partitions));
+        }
+        super::called(&payments).to("called");
+        let notified = self.notified.clone();
+        payments.for_each(move |_, n| _ = notified.lock().unwrap_or_else(PoisonError::into_inner).insert(*n));
+        let payments = payments.filter(|card, _| *card < CARDS);
+        program.windows(&payments, self.has_sessions).to("windows");
         let reminders = payments.process_keyed("open", move |_: &mut i64, event, out| match event {
             KeyedEvent::Record(n) => out.timer_in(&n.to_string(), millis(program.timer_ms)),
             KeyedEvent::Timer(name) => out.emit(name.parse::<i64>().unwrap_or(-1)),
         });
         reminders.to("reminders");
-        let totals = cards
-            .count_with(Materialized::named("totals").caching(false))
-            .to_stream();
-        totals
-            .map_values(move |count| count.unwrap_or(0) * program.factor)
-            .to("totals");
-        if program.has_second_source {
+        let store = Materialized::named("recent")
+            .ttl(millis(program.ttl_ms as u64))
+            .caching(false);
+        let recent = payments.group_by_key().reduce_with(|_, n| *n, store).to_stream();
+        let expiry = -(EXPIRY_MS + program.ttl_ms + program.shift_ms.unwrap_or(0));
+        recent.map_values(move |n| n.unwrap_or(expiry)).to("recent");
+        if program.has_labels {
             builder.stream::<i64, i64>("labels").to("labelled");
         }
         builder.build().map_err(|error| error.to_string())
@@ -142,103 +267,87 @@ impl Delays {
 
     pub(super) fn simulator(&self, seed: u64, draw: &mut SeedRng) -> Result<Simulator, String> {
         let mut simulator = super::simulator(seed, draw, self.topology(self.programs[0])?);
-        for topic in [
-            "payments",
-            "prices",
-            "labels",
-            "priced",
-            "windows",
-            "reminders",
-            "totals",
-            "labelled",
-            "called",
-        ] {
+        for topic in SOURCES
+            .into_iter()
+            .chain(OUTPUTS)
+            .chain(["prices", "labels", "labelled"])
+        {
             simulator = simulator.topic(topic, 2);
         }
-        let payments = (0..).zip(&self.cards).map(|(n, card)| (*card, n, time_of(n)));
-        for payment @ (_, n, _) in payments.chain([(CLOSING_CARD, PAYMENTS, time_of(PAYMENTS))]) {
-            let written = millis(INPUT_MS * n as u64 / (PAYMENTS as u64 + 1));
-            simulator = (simulator.timed_records("payments", I64Serde, I64Serde, [payment])).written_at(written);
+        for (topic, records) in SOURCES.into_iter().zip([&self.payments, &self.refunds]) {
+            for (n, &(card, time)) in (0..).zip(records) {
+                let arrival = if topic == "payments" { n * STEP_MS } else { time };
+                let written = millis(INPUT_MS * arrival as u64 / ((PAYMENTS + 1) * STEP_MS) as u64);
+                simulator = (simulator.timed_records(topic, I64Serde, I64Serde, [(card, n, ORIGIN + time)]))
+                    .header("millstream.request-id", format!("{card}-{n}"))
+                    .written_at(written);
+            }
         }
         let follower = (super::FOLLOWER, self.topology(self.programs[1])?);
+        let simulator = simulator.expiring(self.expiring.clone());
         Ok(simulator.with_follower(follower, self.force, vec!["totals".to_owned()]))
     }
 
-    /// Returns `(card, start * 100 + count)` for each window.
-    fn windows(&self) -> Vec<(i64, i64)> {
-        let (mut counts, mut sessions) = (BTreeMap::<(i64, i64), i64>::new(), BTreeMap::new());
-        for (time, card) in (0..).step_by(STEP_MS as usize).zip(&self.cards) {
-            let (start, last) = sessions.entry(*card).or_insert((time, time));
-            *start = match self.has_sessions {
-                true if time - *last <= WINDOW_MS => *start,
-                true => time,
-                false => time - (ORIGIN + time) % WINDOW_MS,
-            };
-            *last = time;
-            *counts.entry((*card, *start)).or_default() += 1;
-        }
-        Vec::from_iter(
-            counts
-                .into_iter()
-                .map(|((card, start), count)| (card, start * 100 + count)),
-        )
+    pub(super) fn journals_expire(&self) -> bool {
+        self.expiring.iter().any(|topic| topic.starts_with(APPLICATION))
     }
 
-    pub(super) fn check(&self, run: &Run) -> Result<u64, String> {
-        let written = |topic: &str| {
-            let pairs = (run.records(topic).iter())
-                .map(|r| (decode_number(r.key.as_deref()), decode_number(r.value.as_deref())));
-            Vec::from_iter(pairs.filter(|(card, _)| *card != CLOSING_CARD))
-        };
-        let findings = || (run.switches().iter().flat_map(|switch| &switch.plan)).flat_map(|plan| &plan.findings);
-        let is_unchanged = self.programs[0] == self.programs[1];
-        // Timers differ after a forced promotion if the old version has left some of them due.
-        let doubt = (run.switches().iter()).find_map(|switch| switch.in_doubt_from.and(switch.force));
-        let is_forced = run.switches().iter().any(|switch| switch.force.is_some());
-        let is_exact = |output: &str| match self.programs[1].shift_ms {
-            None => ["windows", "called"].contains(&output),
-            Some(_) => output == "called" && !is_forced,
-        };
-        if let Some(finding) = findings().find(|found| is_exact(&found.output) || (is_unchanged && doubt.is_none())) {
-            return Err(format!("the plan has a needless finding: {finding}"));
-        }
-        let (mut counts, mut compared) = (BTreeMap::<i64, i64>::new(), 0);
-        let mut count = |card: &i64| *counts.entry(*card).and_modify(|count| *count += 1).or_insert(1);
-        let updates = Vec::from_iter(
-            self.cards
-                .iter()
-                .map(|card| (*card, count(card) * self.programs[0].factor)),
-        );
-        let payments = Vec::from_iter(self.cards.iter().copied().zip(0..));
-        let mut outputs = vec![
-            ("windows", self.windows()),
-            ("priced", payments.clone()),
-            ("called", payments.clone()),
-            ("reminders", payments),
+    /// Names each difference between the versions, with the worst verdict for the output that it affects.
+    pub(super) fn outcomes(&self, run: &Run) -> Vec<String> {
+        let [a, b] = self.programs;
+        let expires = |topic: &str| self.expiring.iter().any(|name| name == topic);
+        let join = format!("window of the {:?} join", a.join).to_lowercase();
+        let differences = [
+            (a == b, "nothing", "totals"),
+            (
+                a.window_grace_ms != b.window_grace_ms,
+                "grace period of windows",
+                "windows",
+            ),
+            (
+                (a.emit == Emit::Updates) != (b.emit == Emit::Updates),
+                "emit strategy",
+                "windows",
+            ),
+            (
+                a.price_grace_ms != b.price_grace_ms,
+                "grace period of a table join",
+                "priced",
+            ),
+            (a.join_ms != b.join_ms, &join, "paired"),
+            (a.ttl_ms != b.ttl_ms, "TTL", "recent"),
+            (a.timer_ms != b.timer_ms, "timers", "reminders"),
+            (
+                a.shift_ms.is_none() && b.shift_ms.is_some(),
+                "Kafka timestamp or function",
+                "windows",
+            ),
+            (
+                a.shift_ms.is_some() && a.shift_ms != b.shift_ms,
+                "function of event time",
+                "windows",
+            ),
+            (
+                a.shift_ms != b.shift_ms,
+                "event time, for an output without a clock",
+                "called",
+            ),
+            (a.partitions != b.partitions, "partitions", "called"),
+            (a.has_labels != b.has_labels, "sources", "called"),
+            (b.corrects == Corrects::ByKey, "correct", "totals"),
+            (b.corrects == Corrects::ById, "correct_by_id", "totals"),
         ];
-        outputs.extend((is_unchanged && doubt.is_none()).then_some(("totals", updates)));
-        for (topic, mut expected) in outputs {
-            if findings().any(|found| found.output == topic) {
-                continue;
-            }
-            let mut found = written(topic);
-            found.sort_unstable();
-            expected.sort_unstable();
-            match doubt {
-                Some(InDoubt::Repeat) => found.dedup(),
-                Some(_) => expected.retain(|result| found.contains(result)),
-                None => {}
-            }
-            if found != expected {
-                return Err(format!("{topic} has {found:?} instead of {expected:?}"));
-            }
-            compared += expected.len() as u64;
-        }
-        let factor = self.programs[run.switches().len() % 2].factor;
-        let expected = BTreeMap::from_iter(counts.into_iter().map(|(card, count)| (card, count * factor)));
-        match BTreeMap::from_iter(written("totals")) {
-            found if found == expected => Ok(compared),
-            found => Err(format!("totals ends with {found:?} instead of {expected:?}")),
-        }
+        let differences =
+            differences.map(|(is_drawn, what, output)| (is_drawn, format!("versions differ in {what}"), output));
+        let expiries = [
+            (expires("payments"), "sources expire".to_owned(), "totals"),
+            (expires("totals"), "outputs expire".to_owned(), "totals"),
+            (self.journals_expire(), "journals expire".to_owned(), "windows"),
+        ];
+        let drawn = differences
+            .into_iter()
+            .chain(expiries)
+            .filter(|(is_drawn, ..)| *is_drawn);
+        Vec::from_iter(drawn.map(|(_, what, output)| format!("{what}: {}", super::expected::verdict(run, output))))
     }
 }

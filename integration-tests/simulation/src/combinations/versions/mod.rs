@@ -1,5 +1,6 @@
 //! Runs two plans as versions of one service. The model runs each over all input, and takes only the cuts from the promotions.
 mod delays;
+mod expected;
 mod service;
 
 use std::collections::BTreeSet;
@@ -74,19 +75,25 @@ fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
         .lasting(millis(INPUT_MS))
 }
 
-pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
+/// Adds how the versions have differed to `outcomes`, with their verdicts.
+pub(super) fn run(
+    seed: u64,
+    both: Both<'_>,
+    (adjust, keeps_trace): (Adjust<'_>, bool),
+    outcomes: &mut BTreeSet<String>,
+) -> Result<[(Run, u64); 2], String> {
     let (topologies, mut draw) = run_topologies(seed, both, adjust, keeps_trace)?;
     let service = service::Service::draw(&mut draw);
     let simulator = adjust(service.simulator(seed, &mut draw)?);
     let check = |run: &Run| service.check(run);
     let mut second = run_checked(&format!("{service:?}"), &simulator, (seed, keeps_trace), &check)?;
-    if seed.is_multiple_of(2) {
-        let delays = delays::Delays::draw(&mut draw);
-        let (simulator, check) = (adjust(delays.simulator(seed, &mut draw)?), |run: &Run| {
-            delays.check(run)
-        });
-        second.1 += run_checked(&format!("{delays:?}"), &simulator, (seed, keeps_trace), &check)?.1;
-    }
+    let delays = delays::Delays::draw(&mut draw);
+    let (simulator, check) = (adjust(delays.simulator(seed, &mut draw)?), |run: &Run| {
+        delays.check(run)
+    });
+    let (run, compared) = run_checked(&format!("{delays:?}"), &simulator, (seed, keeps_trace), &check)?;
+    second.1 += compared;
+    outcomes.extend(delays.outcomes(&run));
     Ok([topologies, second])
 }
 
@@ -212,8 +219,36 @@ fn between((plan, results): (&Plan, &Results), topic: &str, (start, until): (Sta
         .collect()
 }
 
+/// The model does not say which results of a join or a TTL are delayed. Those that both plans have must be there anyway, and
+/// none more often than in either.
+fn compare_without_cut(both: Both<'_>, run: &Run, topic: &str) -> Result<u64, String> {
+    if defined(both, topic) > Defined::Records {
+        return Ok(0);
+    }
+    let doubt = (run.switches().iter()).find_map(|switch| switch.in_doubt_from.and(switch.force));
+    let [first, second] = both.map(|version| between(version, topic, (Start::at(i64::MIN), i64::MAX)));
+    let found = found(run, topic, ORIGIN);
+    for record in found.iter().chain(&first) {
+        let [count, a, b] = [&found, &first, &second].map(|all| all.iter().filter(|other| *other == record).count());
+        let is_repeated = count > a.max(b) && (doubt != Some(InDoubt::Repeat) || a + b == 0);
+        if is_repeated || (count < a.min(b) && doubt != Some(InDoubt::Omit)) {
+            return Err(format!(
+                "{topic} has {record:?} {count} times, and the models {a} and {b} times"
+            ));
+        }
+    }
+    Ok(found.len() as u64)
+}
+
 fn compare(both: Both<'_>, run: &Run, topic: &str, is_table: bool) -> Result<u64, String> {
     let (found, last) = (found(run, topic, ORIGIN), both[run.switches().len() % 2]);
+    let mut cuts = run
+        .switches()
+        .iter()
+        .filter_map(|switch| switch.plan.as_ref()?.cuts.get(topic));
+    if cuts.any(|cut| cut.delayed.is_some()) {
+        return compare_without_cut(both, run, topic);
+    }
     let (mut before, mut in_doubt, mut from) = (Vec::new(), Vec::new(), Start::at(i64::MIN));
     let mut previous = i64::MIN;
     for (n, switch) in run.switches().iter().enumerate().filter(|_| !is_table) {
