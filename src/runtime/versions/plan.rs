@@ -418,7 +418,7 @@ impl<'a> Planner<'a> {
             _ => return None,
         };
         // Release 06cfba37 has withheld results without their distance.
-        let has_distances = immediate.is_none() || self.new.calls_after.is_some_and(|clock| clock <= timestamp);
+        let has_distances = immediate.is_none() || self.new.calls_after.is_some_and(|clock| clock <= timestamp.max(0));
         let delayed = Delayed {
             until,
             released,
