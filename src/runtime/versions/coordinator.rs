@@ -137,8 +137,8 @@ impl Coordinator<'_> {
                     self.old.require_step(&mut self.log, step, "drained").await?;
                 }
                 let drained = self.new.require_step(&mut self.log, step, "drained").await;
-                if drained.is_err() && switch.old_clock.is_some() {
-                    self.extend_drain(step).await?;
+                if drained.is_err() {
+                    self.extend_drain(&switch).await?;
                 }
                 drained?;
                 // The old version may have had no record before the pause.
@@ -211,9 +211,28 @@ impl Coordinator<'_> {
 
     /// The candidate learns its own time of the records before the seals only when it fetches them. If that is beyond its clock,
     /// the drain is repeated with a later one. The old version stays where it is.
-    async fn extend_drain(&mut self, step: i64) -> AttemptResult {
-        let followed = self.new.inputs.values().filter(|input| input.marks.follows());
-        let clock = followed.map(|input| input.marks.clock_ms).fold(0, i64::max);
+    async fn extend_drain(&mut self, switch: &Switch) -> AttemptResult {
+        let [old, new] = [&switch.from, &switch.to].map(|id| self.log.service.versions.get(id));
+        let is_retimed = old
+            .zip(new)
+            .is_some_and(|(old, new)| retimed_source(switch, old, new).is_some());
+        // After the journal of a dead version, the candidate reads the source, whose time would never stop.
+        let is_in_journal = |source: &TopicPartition, processed: i64| match &switch.remains {
+            Some((_, offsets)) => {
+                let end = offsets
+                    .get(&*source.topic)
+                    .and_then(|ends| ends.get(source.partition as usize));
+                is_retimed && end.is_some_and(|end| processed < *end)
+            }
+            None => switch.old_clock.is_some(),
+        };
+        let inputs = self.new.inputs.iter();
+        let followed =
+            inputs.filter(|(source, input)| input.marks.follows() && is_in_journal(source, input.processed()));
+        let Some(clock) = followed.map(|(_, input)| input.marks.clock_ms).max() else {
+            return Ok(());
+        };
+        let step = switch.step;
         let change = |service: &mut Service| {
             if let Some(switch) = service
                 .switch
