@@ -136,10 +136,19 @@ fn report(outcome: &Outcome, force: Option<InDoubt>) -> String {
     };
     let mut lines = vec![format!("{id} is live; {summary}")];
     lines.extend(outcome.findings.iter().map(ToString::to_string));
-    for (table, RowCounts { written, deleted, left }) in &outcome.rows {
+    for (table, counts) in &outcome.rows {
+        let RowCounts {
+            written,
+            deleted,
+            left,
+            irreversible,
+        } = counts;
         lines.push(format!(
             "rows of {table}: {written} written, {deleted} deleted, {left} left because {id} lacks their input"
         ));
+        lines.extend((*irreversible > 0).then(|| {
+            format!("a rollback cannot restore {irreversible} of them: neither the topic nor the old version had their earlier values")
+        }));
     }
     lines.iter().map(|line| escape(line) + "\n").collect()
 }

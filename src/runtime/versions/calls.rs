@@ -2,14 +2,13 @@
 //!
 //! An async call becomes a held record of its operator, which the task restores when it takes the live role. The function of a
 //! `for_each` has no result, so it is called here, while the tasks are frozen.
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     log::Log,
     plan::{Cut, Finding, Verdict},
-    replies::Replies,
+    replies::{Replies, changelog},
     service::{InDoubt, Switch},
-    tables::Writes,
 };
 use crate::{
     dsl::{
@@ -35,7 +34,7 @@ pub(super) struct PendingReply {
 #[derive(Default)]
 pub(super) struct Calls {
     /// The rows for the async operators.
-    pub(super) held: Writes,
+    pub(super) held: Vec<(Arc<str>, SourceRecord)>,
     /// The requests whose reply will come from one of them, by token.
     pub(super) pending: BTreeMap<Vec<u8>, PendingReply>,
     functions: Vec<(String, RawCall, Vec<u8>)>,
@@ -72,7 +71,7 @@ impl Calls {
                 return;
             };
             let needs_reply = |token: &[u8]| {
-                let own = replies.own(token).filter(|_| !first_replies.contains_key(token));
+                let own = replies.own(token).filter(|_| first_replies(token).is_none());
                 let is_pending = own.is_some_and(|(_, row)| !row.value.as_deref().is_some_and(has_result));
                 if is_pending {
                     calls.pending.entry(token.to_vec()).or_default().calls += 1;
@@ -87,7 +86,7 @@ impl Calls {
                 }
                 Some((Repeat::Hold(store), input)) => {
                     if let Some((key, row)) = held_row(input, (record.offset.unsigned_abs(), stamp), needs_reply) {
-                        let changelog = format!("{}-{store}-changelog", switch.to).into();
+                        let changelog = changelog(&switch.to, store).into();
                         return calls
                             .held
                             .push((changelog, SourceRecord::new(call.partition, key, Some(row), now_ms)));

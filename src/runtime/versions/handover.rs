@@ -5,6 +5,7 @@
 //! first claims one transactional ID, then reads, then checks the phase. A zombie is therefore fenced or has nothing to write.
 use std::{
     collections::{BTreeMap, VecDeque},
+    rc::Rc,
     sync::Arc,
 };
 
@@ -13,9 +14,11 @@ use super::{
     log::Log,
     plan::{Cut, Finding, Plan, TableCut},
     progress::Progress,
+    records::Writes,
     replies::Replies,
+    scratch::Space,
     service::{InDoubt, RowCounts, Switch, rejection},
-    tables::{Table, Writes},
+    tables::Table,
     timers::Timers,
 };
 use crate::{
@@ -51,6 +54,7 @@ const AGE_MARGIN_MS: i64 = 3_600_000;
 
 pub(super) struct Handover<'a> {
     b: &'a Blueprint,
+    space: Rc<Space>,
     tables: BTreeMap<String, Table>,
     replies: Replies,
     timers: Timers,
@@ -62,10 +66,12 @@ pub(super) struct Handover<'a> {
 
 impl<'a> Handover<'a> {
     pub(super) fn new(b: &'a Blueprint, switch: &Switch) -> Self {
+        let space = Space::new(b.config.state_dir.clone(), b.config.uncommitted_limit());
         Self {
             b,
             tables: BTreeMap::new(),
-            replies: Replies::new(&b.topology, switch),
+            replies: Replies::new(&space, &b.topology, switch),
+            space,
             timers: Timers::default(),
             first_results: Vec::new(),
             lost_calls: None,
@@ -94,7 +100,7 @@ impl<'a> Handover<'a> {
         if switch.force.is_none() && writes_results(switch, plan) {
             self.skip_earlier_results(log, switch, plan).await?;
         }
-        self.timers.read(log, switch, self.max_keys()).await?;
+        self.timers.read(log, switch, &self.space).await?;
         self.replies.read_on(log).await?;
         for table in self.tables.values_mut() {
             table.read_on(log).await?;
@@ -109,9 +115,9 @@ impl<'a> Handover<'a> {
         switch: &Switch,
         plan: &mut Plan,
     ) -> AttemptResult {
-        self.timers.read(log, switch, self.max_keys()).await?;
+        self.timers.read(log, switch, &self.space).await?;
         self.timers.report(&log.service, switch, plan);
-        Ok(())
+        Ok(self.space.check()?)
     }
 
     /// Begins to compare the tables that either version has.
@@ -122,7 +128,7 @@ impl<'a> Handover<'a> {
                 let old = log.service.versions.get(&switch.from);
                 let cut = cut.or_else(|| Some(TableCut::leaving_all(old?.rows_of(output))));
                 let Some(cut) = cut else { continue };
-                let table = Table::read(log, switch, (output, cut), self.max_keys()).await?;
+                let table = Table::read(log, switch, (output, cut), &self.space).await?;
                 self.tables.insert(output.clone(), table);
             }
         }
@@ -134,7 +140,7 @@ impl<'a> Handover<'a> {
         if switch.saved_tables.is_empty() {
             return Ok(());
         }
-        let ((writer, _), mut writes) = (self.claim(log).await?, Writes::new());
+        let ((writer, _), mut writes) = (self.claim(log).await?, Writes::new(&self.space));
         for table in self.tables.values_mut() {
             table.read_on(log).await?;
             writes.extend(table.saves(is_drained));
@@ -176,10 +182,10 @@ impl<'a> Handover<'a> {
         }
         keep_within_age_limits(log, switch, &mut writes)?;
         self.replies.publish(&mut writes);
-        writes.append(&mut calls.held);
+        writes.extend(calls.held.drain(..));
         writes.extend(calls.pending.iter().filter_map(|(token, pending)| {
             let ((changelog, row), value) = (self.replies.own(token)?, pending_row(pending.calls, &pending.attempts));
-            Some((changelog.into(), SourceRecord { value, ..row.clone() }))
+            Some((changelog.into(), SourceRecord { value, ..row }))
         }));
         if self.lost_calls.is_none() {
             self.lost_calls = Some(calls.make(log).await);
@@ -189,11 +195,6 @@ impl<'a> Handover<'a> {
 
     fn publishes(&self, switch: &Switch, plan: &Plan) -> bool {
         writes_results(switch, plan) || !plan.tables.is_empty() || self.replies.topics().next().is_some()
-    }
-
-    /// A comparison needs about 170 bytes for each of these keys.
-    fn max_keys(&self) -> usize {
-        (self.b.config.uncommitted_limit() / 64).max(1_024)
     }
 
     fn unread_results(&self, log: &mut Log<'_>, switch: &Switch) -> AttemptResult<Ranges> {
@@ -235,7 +236,7 @@ impl<'a> Handover<'a> {
         plan: &Plan,
         calls: &mut Calls,
     ) -> AttemptResult<Writes> {
-        let (common, mut writes) = (Cut::common(switch), Writes::new());
+        let (common, mut writes) = (Cut::common(switch), Writes::new(&self.space));
         if common.clock >= switch.clock && plan.cuts.values().all(|cut| cut.earliest() >= switch.clock) {
             return Ok(writes);
         }
@@ -259,7 +260,7 @@ impl<'a> Handover<'a> {
                     .attempts
                     .push((result.topic.to_owned(), result.partition, headers.clone()));
             }
-            let first = token.and_then(|token| stored_reply(first_replies.get(&*token)?, &headers));
+            let first = token.and_then(|token| stored_reply(&first_replies(&token)?, &headers));
             let (value, headers) = match &first {
                 Some((value, headers)) => (value.as_deref(), headers),
                 None => (result.value, &headers),
@@ -311,16 +312,17 @@ fn writes_results(switch: &Switch, plan: &Plan) -> bool {
 /// Raises the timestamps that an output would refuse as too old, because no version could then run.
 fn keep_within_age_limits(log: &mut Log<'_>, switch: &Switch, writes: &mut Writes) -> AttemptResult {
     for output in log.service.version(&switch.to)?.program.outputs.clone().into_keys() {
-        let mut own = writes.iter_mut().filter(|(topic, _)| **topic == *output).peekable();
+        let Some((_, oldest)) = writes.topics.iter_mut().find(|(topic, _)| **topic == *output) else {
+            continue;
+        };
         let mut limit = None;
         for name in AGE_LIMITS {
-            if limit.is_none() && own.peek().is_some() {
+            if limit.is_none() {
                 limit = log.setting(&output, name)?.and_then(|ms| ms.parse::<i64>().ok());
             }
         }
         let Some(limit) = limit else { continue };
-        let oldest = log.timer.now().wall_ms - (limit - AGE_MARGIN_MS.min(limit / 2));
-        own.for_each(|(_, record)| record.timestamp = record.timestamp.max(oldest));
+        *oldest = log.timer.now().wall_ms - (limit - AGE_MARGIN_MS.min(limit / 2));
     }
     Ok(())
 }
@@ -330,13 +332,13 @@ async fn write(log: &mut Log<'_>, mut writer: SourceWriter, step: i64, writes: W
     if log.service.switch.as_ref().is_none_or(|switch| switch.step != step) {
         return Err(pending("another instance has continued the promotion"));
     }
-    let (mut batches, nothing) = (writes.chunks(BATCH_RECORDS).peekable(), VecDeque::new());
-    while let Some(batch) = batches.next() {
+    let (mut records, nothing) = (writes.iter().peekable(), VecDeque::new());
+    while records.peek().is_some() {
         if !writer.is_reusable() {
             return Err(pending("a commit had to be retried"));
         }
         let producer = writer.transaction()?;
-        for (topic, record) in batch {
+        for (topic, record) in records.by_ref().take(BATCH_RECORDS) {
             let send = || {
                 let topic = resolve(producer, topic)?;
                 if let Sent::Queued = record.send(producer, topic)? {
@@ -347,8 +349,9 @@ async fn write(log: &mut Log<'_>, mut writer: SourceWriter, step: i64, writes: W
             };
             poll_to_completion(log.timer, REQUEST_TIMEOUT, send).await?;
         }
-        let completed = batches.peek().map_or(step, |_| 0).to_be_bytes();
+        let completed = records.peek().map_or(step, |_| 0).to_be_bytes();
+        writes.check()?;
         poll_to_completion(log.timer, REQUEST_TIMEOUT, || writer.commit(&nothing, &completed, &[])).await?;
     }
-    Ok(())
+    Ok(writes.check()?)
 }

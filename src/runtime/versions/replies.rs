@@ -1,89 +1,122 @@
 //! Gives the new version the replies that callers have got, so that a retry gets its first reply from any version.
 use std::{
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
     sync::Arc,
 };
 
-use super::{log::Log, service::Switch, tables::Writes};
+use super::{
+    comparison::Comparison,
+    log::Log,
+    records::{Key, LastRecords, Writes, identify},
+    scratch::{Scratch, Space},
+    service::Switch,
+};
 use crate::{
     dsl::{
         engine::Topology,
-        operators::request_headers::{adopted_token, is_reply},
+        operators::request_headers::{adopted_token, has_result, is_reply},
     },
     runtime::io::{retry::AttemptResult, scan::Ranges, writer::SourceRecord},
     task::order::unstamped,
 };
 
-/// The last record of each key of a changelog.
-#[derive(Default)]
-struct Store {
-    topic: String,
-    read_to: Vec<i64>,
-    rows: BTreeMap<Vec<u8>, SourceRecord>,
+const OLD: usize = 0;
+const NEW: usize = 1;
+
+pub(super) fn changelog(application_id: &str, store: &str) -> String {
+    format!("{application_id}-{store}-changelog")
 }
 
-/// For each topic of requests, the stores of its IDs and its replies, in the old and in the new version.
-pub(super) struct Replies(Vec<[[Store; 2]; 2]>);
+/// The stores of one topic of requests, in both versions.
+struct Stores {
+    /// The token of each request. It selects those whose reply may have to be copied.
+    ids: Comparison<2>,
+    /// By token.
+    replies: LastRecords<2>,
+    /// The replies that a dead version has sent but not stored, by token.
+    unstored: BTreeMap<Vec<u8>, SourceRecord>,
+}
 
-/// Returns each row of the new version's IDs, with the token and the row of the reply that the old version has given.
-/// A request that the new version has dropped is not among them.
-fn first_replies(
-    [[old_ids, old_replies], [ids, _]]: &[[Store; 2]; 2],
-) -> impl Iterator<Item = (&SourceRecord, &[u8], &SourceRecord)> {
-    ids.rows.iter().filter_map(move |(id, own)| {
-        let token = old_ids.rows.get(id)?.value.as_deref()?;
-        let reply = old_replies.rows.get(token)?;
-        is_reply(reply.value.as_deref()?).then_some((own, token, reply))
-    })
+/// Returns whether the new version may lack the first reply to a request that both have. A stored reply never changes, so
+/// once this is false, it stays false until a token changes.
+fn may_differ(id: &Key<2>, replies: &LastRecords<2>) -> bool {
+    let Some((first_token, token)) = id.value(OLD).zip(id.value(NEW)) else {
+        return false;
+    };
+    let own = replies.get(token);
+    let other = (first_token != token).then(|| replies.get(first_token));
+    let first = other.as_ref().unwrap_or(&own).value(OLD);
+    adopted_token(first_token, token, 0) != token || !first.is_some_and(has_result) || first != own.value(NEW)
+}
+
+impl Stores {
+    fn first_reply(&self, token: &[u8]) -> Option<SourceRecord> {
+        let [stored, _] = self.replies.get(token).records;
+        let stored = stored.filter(|row| row.value.as_deref().is_some_and(is_reply));
+        stored.or_else(|| self.unstored.get(token).cloned())
+    }
+
+    /// Returns the selected rows of the new version's IDs, with the token and the row of the reply that the old version has
+    /// given. A request that the new version has dropped is not among them.
+    fn first_replies(&self) -> impl Iterator<Item = (SourceRecord, Vec<u8>, SourceRecord)> {
+        self.ids.keys().filter_map(
+            |Key {
+                 records: [old, own], ..
+             }| {
+                let token = old?.value?;
+                let reply = self.first_reply(&token)?;
+                Some((own?, token, reply))
+            },
+        )
+    }
+}
+
+pub(super) struct Replies {
+    space: Rc<Space>,
+    stores: Vec<Stores>,
 }
 
 impl Replies {
-    pub(super) fn new(topology: &Topology, switch: &Switch) -> Self {
-        let store = |id: &String, name: &Arc<str>| Store {
-            topic: format!("{id}-{name}-changelog"),
-            ..Store::default()
+    pub(super) fn new(space: &Rc<Space>, topology: &Topology, switch: &Switch) -> Self {
+        let of_both = |store: &str| [&switch.from, &switch.to].map(|id| changelog(id, store));
+        let open = |[ids, replies]: &[Arc<str>; 2]| Stores {
+            ids: Comparison::new(space, of_both(ids)),
+            replies: LastRecords::new(space, of_both(replies)),
+            unstored: BTreeMap::new(),
         };
-        let of_both =
-            |names: &[Arc<str>; 2]| [&switch.from, &switch.to].map(|id| names.each_ref().map(|name| store(id, name)));
-        let stores = topology.history_plan().journal.request_stores.iter();
-        Self(stores.filter(|_| switch.copies_replies).map(of_both).collect())
+        let names = topology.history_plan().journal.request_stores.iter();
+        Self {
+            space: space.clone(),
+            stores: names.filter(|_| switch.copies_replies).map(open).collect(),
+        }
     }
 
     pub(super) fn topics(&self) -> impl Iterator<Item = String> {
-        self.0.iter().flatten().flatten().map(|store| store.topic.clone())
+        let pairs = self.stores.iter();
+        (pairs.flat_map(|stores| stores.ids.all.topics.iter().chain(&stores.replies.topics))).cloned()
     }
 
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>) -> AttemptResult {
-        for Store { topic, read_to, rows } in self.0.iter_mut().flatten().flatten() {
-            log.read_on(topic, read_to, |partition, record| match (record.key, record.value) {
-                (Some(key), Some(_)) => drop(rows.insert(key.to_vec(), SourceRecord::copy_of(partition, &record))),
-                (Some(key), None) => drop(rows.remove(key)),
-                (None, _) => {}
-            })
-            .await?;
+        for Stores { ids, replies, .. } in &mut self.stores {
+            replies.read_on(log, drop).await?;
+            ids.read_on(log, |id| may_differ(id, replies)).await?;
         }
         Ok(())
     }
 
     /// Adds the replies that a dead version has sent but not stored. They are among the `unread` records of its repartition topics.
     pub(super) async fn read_unstored(&mut self, log: &Log<'_>, unread: Ranges) -> AttemptResult {
-        for [[ids, replies], _] in &mut self.0 {
-            let is_stored = |token: &[u8]| {
-                replies
-                    .rows
-                    .get(token)
-                    .and_then(|row| row.value.as_deref())
-                    .is_some_and(is_reply)
-            };
-            let tokens = ids.rows.values().filter_map(|row| row.value.as_deref());
-            let mut open = BTreeSet::from_iter(tokens.filter(|token| !is_stored(token)));
+        for stores in &mut self.stores {
+            let tokens = stores.ids.keys().filter_map(|id| id.value(OLD).map(<[u8]>::to_vec));
+            let mut open = BTreeSet::from_iter(tokens.filter(|token| stores.first_reply(token).is_none()));
             log.scan(unread.clone(), |partition, record| {
                 if let Some((token, row)) = record.key.zip(record.value.and_then(unstamped))
                     && is_reply(row)
                     && open.remove(token)
                 {
                     let row = SourceRecord::new(partition, token.to_vec(), Some(row.to_vec()), record.timestamp);
-                    replies.rows.insert(token.to_vec(), row);
+                    stores.unstored.insert(token.to_vec(), row);
                 }
             })
             .await?;
@@ -92,36 +125,52 @@ impl Replies {
     }
 
     /// Returns a row of the new version's replies, with its changelog.
-    pub(super) fn own(&self, token: &[u8]) -> Option<(&str, &SourceRecord)> {
-        self.0
-            .iter()
-            .find_map(|[_, [_, replies]]| Some((&*replies.topic, replies.rows.get(token)?)))
+    pub(super) fn own(&self, token: &[u8]) -> Option<(&str, SourceRecord)> {
+        self.stores.iter().find_map(|Stores { replies, .. }| {
+            let [_, own] = replies.get(token).records;
+            Some((&*replies.topics[NEW], own.filter(|row| row.value.is_some())?))
+        })
     }
 
-    /// Returns the rows of the first replies, by the new version's tokens.
-    pub(super) fn by_token(&self) -> BTreeMap<&[u8], &[u8]> {
-        let all = self.0.iter().flat_map(first_replies);
-        BTreeMap::from_iter(all.filter_map(|(own, _, first)| own.value.as_deref().zip(first.value.as_deref())))
+    /// Returns a function from the new version's token to the row of the reply that the request has had, or else of its own result.
+    pub(super) fn by_token(&self) -> impl Fn(&[u8]) -> Option<Vec<u8>> {
+        let mut rows = Scratch::new(&self.space);
+        for (own, _, first) in self.stores.iter().flat_map(Stores::first_replies) {
+            let token = own.value.unwrap_or_default();
+            rows.insert((identify(&token), 0), first.value.unwrap_or_default());
+        }
+        move |token| {
+            // An interrupted attempt may have copied the first reply already.
+            let own = || self.own(token)?.1.value.filter(|row| has_result(row));
+            Some(rows.get(identify(token)))
+                .filter(|row| !row.is_empty())
+                .or_else(own)
+        }
     }
 
     /// Adds what replaces the new version's replies with the first ones.
     pub(super) fn publish(&self, writes: &mut Writes) {
-        for stores @ [_, [ids, replies]] in &self.0 {
-            let [ids_topic, replies_topic] = [ids, replies].map(|store| Arc::<str>::from(store.topic.as_str()));
-            for (own, first_token, first) in first_replies(stores) {
-                let token = adopted_token(first_token, own.value.as_deref().unwrap_or_default(), own.partition);
+        for stores @ Stores { ids, replies, .. } in &self.stores {
+            let [ids_topic, replies_topic] = [&ids.all, replies].map(|store| Arc::<str>::from(&*store.topics[NEW]));
+            for (own, first_token, first) in stores.first_replies() {
+                let token = adopted_token(&first_token, own.value.as_deref().unwrap_or_default(), own.partition);
+                let [_, computed] = replies.get(&token).records;
+                let computed = computed.filter(|row| row.value.is_some());
+                let partition = computed.as_ref().unwrap_or(&own).partition;
                 if own.value.as_ref() != Some(&token) {
                     let value = Some(token.clone());
-                    writes.push((ids_topic.clone(), SourceRecord { value, ..own.clone() }));
+                    writes.push((ids_topic.clone(), SourceRecord { value, ..own }));
                 }
-                let computed = replies.rows.get(&token);
                 if computed.is_none_or(|computed| computed.value != first.value) {
-                    let reply = SourceRecord {
-                        partition: computed.unwrap_or(own).partition,
-                        key: Some(token),
-                        ..first.clone()
-                    };
-                    writes.push((replies_topic.clone(), reply));
+                    let key = Some(token);
+                    writes.push((
+                        replies_topic.clone(),
+                        SourceRecord {
+                            partition,
+                            key,
+                            ..first
+                        },
+                    ));
                 }
             }
         }

@@ -239,6 +239,9 @@ pub struct RowCounts {
     pub deleted: u64,
     /// They differ, but the new version lacks the input to judge them.
     pub left: u64,
+    /// Of those written, the rows whose earlier value may have expired before the old version kept rows.
+    #[serde(default)]
+    pub irreversible: u64,
 }
 
 impl Outcome {

@@ -2,12 +2,14 @@
 //!
 //! Each version keeps the rows that it writes or withholds. The table's *current* row is the last record of the output
 //! topic. If that topic has no record of the key, it may have expired, and the old version's row counts instead.
-use std::sync::Arc;
+use std::{rc::Rc, sync::Arc};
 
 use super::{
-    comparison::{Comparison, Digest, Key},
+    comparison::Comparison,
     log::Log,
     plan::TableCut,
+    records::{Key, Writes},
+    scratch::Space,
     service::{RowCounts, Rows, Switch},
 };
 use crate::{
@@ -21,14 +23,9 @@ use crate::{
     },
 };
 
-/// Records, each with its topic.
-pub(super) type Writes = Vec<(Arc<str>, SourceRecord)>;
-
 const OUTPUT: usize = 0;
 const OLD: usize = 1;
 const NEW: usize = 2;
-
-type Sides = [Option<Digest>; 3];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Change {
@@ -47,22 +44,19 @@ struct Rule {
     saves: bool,
 }
 
-fn differ(a: Option<Digest>, b: Option<Digest>) -> bool {
-    a.and_then(|row| row.value) != b.and_then(|row| row.value)
-}
-
 impl Rule {
     /// Returns the side that has the current row, if there is one.
-    fn current(&self, sides: Sides) -> usize {
-        match sides[OUTPUT].is_none() && self.may_expire && self.cut.old_rows != Rows::Stale {
+    fn current(&self, key: &Key<3>) -> usize {
+        match key.records[OUTPUT].is_none() && self.may_expire && self.cut.old_rows != Rows::Stale {
             true => OLD,
             false => OUTPUT,
         }
     }
 
-    fn change(&self, sides: Sides) -> Change {
-        let (cut, current, new) = (&self.cut, sides[self.current(sides)], sides[NEW]);
-        let [old_row, new_row] = [current, new].map(|side| side.filter(|row| row.value.is_some()));
+    fn change(&self, key: &Key<3>) -> Change {
+        let (cut, current, new) = (&self.cut, self.current(key), key.records[NEW].as_ref());
+        let [old_row, new_row] =
+            [current, NEW].map(|side| key.records[side].as_ref().filter(|row| row.value.is_some()));
         let is_right = new.is_none_or(|new| new.timestamp >= cut.writes_from);
         let (change, is_known) = match (old_row, new_row) {
             (Some(only), None) | (None, Some(only)) if only.timestamp < cut.retained_from => return Change::Unchanged,
@@ -71,21 +65,30 @@ impl Rule {
                 (Change::Delete, is_saved && row.timestamp >= cut.deletes_from)
             }
             (None, Some(row)) => (Change::Write, row.timestamp >= cut.creates_from),
-            _ if differ(current, new) => (Change::Write, true),
+            _ if key.value(current) != key.value(NEW) => (Change::Write, true),
             _ => return Change::Unchanged,
         };
         if is_right && is_known { change } else { Change::Leave }
     }
 
     /// Whether the old version lacks the current row.
-    fn saves(&self, sides: Sides) -> bool {
-        self.saves && differ(sides[self.current(sides)], sides[OLD])
+    fn saves(&self, key: &Key<3>) -> bool {
+        self.saves && key.value(self.current(key)) != key.value(OLD)
     }
 
     /// Whether the new version must take over a row that is left, so that its own rows describe the table. It need not if
     /// it has none, and the output topic does.
-    fn adopts(sides: Sides) -> bool {
-        sides[OUTPUT].is_none() || differ(sides[NEW], None)
+    fn adopts(key: &Key<3>) -> bool {
+        key.records[OUTPUT].is_none() || key.value(NEW).is_some()
+    }
+
+    /// Whether anything is written for the key.
+    fn matters(&self, key: &Key<3>) -> bool {
+        match self.change(key) {
+            Change::Write | Change::Delete => true,
+            Change::Unchanged => self.saves(key),
+            Change::Leave => self.saves(key) || Self::adopts(key),
+        }
     }
 }
 
@@ -97,16 +100,12 @@ pub(super) struct Table {
     left: u64,
 }
 
-fn digests(key: &Key<3>) -> Sides {
-    key.records.each_ref().map(|record| record.as_ref().map(Digest::of))
-}
-
 impl Table {
     pub(super) async fn read(
         log: &mut Log<'_>,
         switch: &Switch,
         (output, cut): (&String, TableCut),
-        max_keys: usize,
+        space: &Rc<Space>,
     ) -> AttemptResult<Self> {
         let topics = [
             output.clone(),
@@ -123,20 +122,12 @@ impl Table {
             may_expire: has_lost_records || log.setting(output, "cleanup.policy")?.as_deref() != Some("compact"),
             saves: switch.saved_tables.contains(output),
         };
-        let mut left = 0;
-        let matters = |sides| match rule.change(sides) {
-            Change::Write | Change::Delete => true,
-            Change::Unchanged => rule.saves(sides),
-            Change::Leave => {
-                left += 1;
-                rule.saves(sides) || Rule::adopts(sides)
-            }
+        let (mut comparison, mut left) = (Comparison::new(space, topics.clone()), 0);
+        let matters = |key: &Key<3>| {
+            left += u64::from(rule.change(key) == Change::Leave);
+            rule.matters(key)
         };
-        let mut comparison = Comparison::begin(log, topics.clone(), max_keys, matters).await?;
-        if is_published {
-            comparison.read_on(log).await?;
-            comparison.complete(log, [OUTPUT, NEW]).await?;
-        }
+        comparison.read_on(log, matters).await?;
         Ok(Self {
             topics: topics.map(Arc::from),
             rule,
@@ -146,35 +137,25 @@ impl Table {
     }
 
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>) -> AttemptResult {
-        self.comparison.read_on(log).await
+        self.comparison.read_on(log, |key| self.rule.matters(key)).await
     }
 
     /// Returns what gives the old version the current rows. While it runs, it may have a newer row of any recent key.
-    pub(super) fn saves(&self, is_drained: bool) -> Writes {
-        let save = |key: &Key<3>| {
-            let sides = digests(key);
-            let is_due = match (key.is_whole, sides[OUTPUT], sides[OLD]) {
-                (false, None, _) => false,
-                (false, Some(_), None) => self.rule.saves,
-                _ => self.rule.saves(sides),
-            };
-            (is_due && (is_drained || !key.is_recent)).then(|| self.copy(key, self.rule.current(sides), OLD))?
-        };
-        self.comparison.keys().filter_map(save).collect()
+    pub(super) fn saves(&self, is_drained: bool) -> impl Iterator<Item = (Arc<str>, SourceRecord)> {
+        let is_due = move |key: &Key<3>| self.rule.saves(key) && (is_drained || !key.is_recent);
+        (self.comparison.keys().filter(is_due)).filter_map(|key| self.copy(&key, self.rule.current(&key), OLD))
     }
 
     /// Adds what gives the table the rows of the new version. Neither version may be running.
     pub(super) async fn publish(&mut self, log: &mut Log<'_>, writes: &mut Writes) -> AttemptResult<RowCounts> {
-        self.comparison.read_on(log).await?;
-        self.comparison.complete(log, [OUTPUT, NEW]).await?;
+        self.read_on(log).await?;
         let (rule, mut counts) = (self.rule, RowCounts::default());
         counts.left = self.left;
         for key in self.comparison.keys() {
-            let sides = digests(key);
-            let current = rule.current(sides);
-            match rule.change(sides) {
+            let (key, current) = (&key, rule.current(&key));
+            match rule.change(key) {
                 Change::Unchanged => {}
-                Change::Leave => writes.extend(Rule::adopts(sides).then(|| self.copy(key, current, NEW)).flatten()),
+                Change::Leave => writes.extend(Rule::adopts(key).then(|| self.copy(key, current, NEW)).flatten()),
                 Change::Delete => {
                     counts.deleted += 1;
                     writes.extend(self.tombstone(key, current, OUTPUT));
@@ -183,8 +164,12 @@ impl Table {
                     counts.written += 1;
                     writes.extend(self.copy(key, NEW, OUTPUT));
                     // The table may have had this row before the old version kept rows, so a rollback must not delete it.
-                    let is_unknown = sides[current].is_none() && rule.may_expire && rule.cut.old_rows != Rows::All;
-                    writes.extend((is_unknown && rule.saves).then(|| self.copy(key, NEW, OLD)).flatten());
+                    let is_unknown =
+                        key.records[current].is_none() && rule.may_expire && rule.cut.old_rows != Rows::All;
+                    if is_unknown && rule.saves {
+                        counts.irreversible += 1;
+                        writes.extend(self.copy(key, NEW, OLD));
+                    }
                 }
             }
         }
@@ -215,12 +200,12 @@ impl Table {
         let named = named.and_then(|(_, bytes)| bytes?.try_into().ok());
         let (of_output, count) = (
             named.map_or(record.partition, i32::from_be_bytes),
-            self.comparison.partitions(to),
+            self.comparison.all.partitions(to),
         );
         record.partition = match &key.records[to] {
             _ if to == OUTPUT => of_output,
             Some(replaced) => replaced.partition,
-            None if count == self.comparison.partitions(OUTPUT) => of_output,
+            None if count == self.comparison.all.partitions(OUTPUT) => of_output,
             None => partition_of(record.key.as_deref().unwrap_or_default(), count.max(1)),
         };
         if record.partition != of_output {

@@ -1,11 +1,16 @@
 //! Compares the pending timers of two versions, whose delays no topology declares. A timer that is pending in only one of
 //! them at the switch fires in both versions or in neither.
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use super::{
-    comparison::{Comparison, Digest},
+    comparison::Comparison,
     log::Log,
     plan::{Plan, Verdict},
+    records::Key,
+    scratch::Space,
     service::{Service, Switch},
 };
 use crate::runtime::io::{retry::AttemptResult, writer::SourceRecord};
@@ -52,18 +57,11 @@ fn due_time(record: &Option<SourceRecord>) -> Option<i64> {
 }
 
 impl Timers {
-    pub(super) async fn read(&mut self, log: &mut Log<'_>, switch: &Switch, max_keys: usize) -> AttemptResult {
+    pub(super) async fn read(&mut self, log: &mut Log<'_>, switch: &Switch, space: &Rc<Space>) -> AttemptResult {
         for pair in BTreeSet::from_iter(stores(&log.service, switch).into_iter().map(|(_, pair)| pair)) {
-            if !self.0.contains_key(&pair) {
-                let is_pending = |side: Option<Digest>| side.is_some_and(|timer| timer.value.is_some());
-                let differs = |[old, new]: [Option<Digest>; 2]| is_pending(old) != is_pending(new);
-                let comparison = Comparison::begin(log, pair.clone(), max_keys, differs).await?;
-                self.0.insert(pair.clone(), comparison);
-            }
-            if let Some(comparison) = self.0.get_mut(&pair) {
-                comparison.read_on(log).await?;
-                comparison.complete(log, [0, 1]).await?;
-            }
+            let comparison = (self.0.entry(pair.clone())).or_insert_with(|| Comparison::new(space, pair));
+            let differs = |timer: &Key<2>| timer.value(0).is_some() != timer.value(1).is_some();
+            comparison.read_on(log, differs).await?;
         }
         Ok(())
     }

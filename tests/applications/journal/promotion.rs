@@ -43,6 +43,39 @@ async fn a_retry_gets_its_first_reply_from_a_version_with_a_repartition_and_a_ca
     assert_eq!((pay_all("2").await, pay_all("3").await), (vec![2_000; 8], vec![300; 8]));
 }
 
+/// The memory limit holds a few hundred records. The second version has other tokens, and other replies for half of the requests.
+#[tokio::test]
+async fn a_retry_gets_its_first_reply_if_the_stored_replies_exceed_the_memory() {
+    let replying = |source: Consumed<String, i64>, factor: i64| {
+        exact(|builder| {
+            let requests = builder.requests(source, "verdicts");
+            requests.map_values(move |n| n + factor * (n % 2)).reply();
+        })
+    };
+    let (site, limit) = (Site::new(2), 64 << 10);
+    let client = site.cluster.requester::<String, i64, i64>("payments", "verdicts");
+    let client = client.unwrap().timeout(TIMEOUT);
+    let check = async |numbers: std::ops::Range<i64>, factor: i64| {
+        let ask = async |n: i64| client.request(n.to_string(), n).id("1").await.unwrap();
+        let replies = futures::future::join_all(numbers.clone().map(ask)).await;
+        assert_eq!(replies, Vec::from_iter(numbers.map(|n| n + factor * (n % 2))));
+    };
+    let up = async |n, source, factor| {
+        site.up(site.v(n).uncommitted_bytes(limit), replying(source, factor))
+            .await
+    };
+    let _first = up(1, Consumed::topic("payments"), 0).await;
+    check(0..600, 0).await;
+    let _second = up(2, Consumed::topic("payments"), 10_000).await;
+    site.promote("v2").await;
+    check(600..900, 10_000).await;
+    let _third = up(3, Consumed::topic("payments").repartition(), 20_000).await;
+    site.promote("v3").await;
+    check(0..600, 0).await;
+    check(600..900, 10_000).await;
+    check(900..902, 20_000).await;
+}
+
 #[tokio::test]
 async fn partitions_that_are_added_under_traffic_need_only_a_follower() {
     let site = Site::new(2);

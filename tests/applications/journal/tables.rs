@@ -118,6 +118,8 @@ async fn a_rollback_deletes_no_row_from_before_the_journal() {
     site.expire("decisions");
     let (old, _new) = (up(site.v(1)).await, up(site.v(2)).await);
     site.promote("v2").await;
+    let outcome = internal::service(&site.cluster, "v1").unwrap().outcome.unwrap();
+    assert_eq!(outcome.rows["decisions"].irreversible, 2);
     site.promote("v1").await;
     site.write("payments", [("a", 1, now_ms())]);
     drain(old).await;
@@ -297,9 +299,9 @@ async fn a_rollback_finds_the_partitions_that_an_output_table_has_gained() {
     assert_eq!(headers, 0);
 }
 
-/// The memory limit allows 1,024 digests at a time. Some keys are written by only one version while they are compared.
+/// The memory limit holds a few hundred records. Some keys are written by only one version while they are compared.
 #[tokio::test]
-async fn a_table_that_is_compared_in_rounds_under_traffic_gets_only_the_differences() {
+async fn a_table_that_is_compared_on_disk_under_traffic_gets_only_the_differences() {
     let scaling = |is_new: bool| {
         exact(|builder| {
             let payments = builder
