@@ -60,16 +60,21 @@ impl Harness {
         key
     }
 
-    fn unique_name(&mut self, kind: &str) -> String {
+    pub(crate) fn unique_name(&mut self, kind: &str) -> String {
         self.names_used += 1;
         format!("{kind}-{:04}", self.names_used)
     }
 
-    /// Creates a topic with this `message.timestamp.type`, and returns its name once the broker lists it.
+    /// Creates a topic with this `message.timestamp.type`.
     pub(crate) fn create_topic(&mut self, timestamps: &str) -> Result<String, BoxError> {
+        self.create_topic_with(("message.timestamp.type", timestamps))
+    }
+
+    /// Returns the name of the topic once the broker lists it.
+    pub(crate) fn create_topic_with(&mut self, setting: (&str, &str)) -> Result<String, BoxError> {
         let (name, start) = (self.unique_name("topic"), Instant::now());
         let mut admin = self.cluster.admin("exact")?;
-        let topic = TopicInfo::new(&name, PARTITIONS, -1, &[("message.timestamp.type", timestamps)]);
+        let topic = TopicInfo::new(&name, PARTITIONS, -1, &[setting]);
         admin.create_topics(&[topic], TIMEOUT)?;
         while !admin.topics(TIMEOUT)?.contains(&name) {
             if start.elapsed() > TIMEOUT {

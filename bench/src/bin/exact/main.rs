@@ -3,10 +3,11 @@
 mod cpu;
 mod harness;
 mod latency;
+mod promotions;
 mod topologies;
 mod versions;
 
-use clap::{Parser, value_parser};
+use clap::{Parser, Subcommand, value_parser};
 use millstream_bench::BoxError;
 
 use harness::{Commits, Harness, PARTITIONS};
@@ -21,6 +22,15 @@ struct Options {
     /// Measure a journal, a follower and a promotion instead.
     #[arg(long)]
     versions: bool,
+    /// Only promote versions with output tables of these sizes, separated by commas. 1 % of the rows differ.
+    #[arg(long, value_delimiter = ',', requires = "versions", value_parser = value_parser!(i64).range(1..=100_000_000))]
+    table_rows: Vec<i64>,
+    /// Tables: the stored replies for each row.
+    #[arg(long, default_value_t = 0)]
+    requests_per_row: u8,
+    /// Tables: the `memory_bytes` of each version.
+    #[arg(long, default_value_t = 256)]
+    memory_mib: usize,
     /// Compare `exact()` with and without `sort_within` instead. A third of the backlog is up to 3.5 s out of order.
     #[arg(long, conflicts_with = "versions")]
     sorting: bool,
@@ -48,11 +58,26 @@ struct Options {
     /// Latency: the length of the load that warms up the broker.
     #[arg(long, default_value_t = 20)]
     warm_up_seconds: u16,
+    #[command(subcommand)]
+    child: Option<Child>,
+}
+
+#[derive(Subcommand)]
+enum Child {
+    #[command(hide = true)]
+    Instance(promotions::Instance),
 }
 
 fn main() -> Result<(), BoxError> {
-    let options = Options::parse();
+    let mut options = Options::parse();
+    if let Some(Child::Instance(instance)) = options.child.take() {
+        return instance.run();
+    }
     let mut harness = Harness::start(options.quiet_partitions)?;
+    if !options.table_rows.is_empty() {
+        promotions::compare(&mut harness, &options)?;
+        options.parts.clear();
+    }
     let backlogs = Vec::from_iter(options.parts.iter().copied().filter(|part| *part != Part::Latency));
     if !backlogs.is_empty() {
         let compare = if options.versions {

@@ -16,8 +16,8 @@ use crate::{
     topologies::{self, Mode, Part},
 };
 
-const JOURNAL: Duration = days(35);
-const CARDS: i64 = 100;
+pub(crate) const JOURNAL: Duration = days(35);
+pub(crate) const CARDS: i64 = 100;
 const SEQUENTIAL_REQUESTS: i64 = 200;
 
 /// Returns the CPU time and the elapsed time for a backlog, in seconds.
@@ -85,12 +85,29 @@ pub(crate) fn backlogs(harness: &mut Harness, parts: &[Part], options: &Options)
 }
 
 /// Sends numbered requests to the cards in turn. Each reply must be the count of its card.
-struct Caller {
+pub(crate) struct Caller {
     client: Requester<i64, i64, i64>,
     sent: i64,
 }
 
 impl Caller {
+    /// How long `pause` measures before and after a promotion.
+    pub(crate) const MARGIN: Duration = seconds(2);
+
+    pub(crate) fn new(cluster: &KafkaCluster, requests: &str, replies: &str) -> Result<Self, BoxError> {
+        let client = cluster.requester(requests, replies)?.timeout(TIMEOUT);
+        Ok(Self { client, sent: 0 })
+    }
+
+    pub(crate) async fn send(&mut self, count: i64) -> Result<(), BoxError> {
+        while self.sent < count {
+            for call in Vec::from_iter((self.sent..count).take(5_000).map(|_| self.call())) {
+                call.await??;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the latency.
     fn call(&mut self) -> tokio::task::JoinHandle<Result<Duration, BoxError>> {
         let (number, start) = (self.sent, Instant::now());
@@ -120,13 +137,10 @@ impl Caller {
     }
 
     /// Returns the highest latency of 200 requests a second, from two seconds before a promotion until two after it.
-    async fn pause(&mut self, cluster: KafkaCluster, promotion: Promotion) -> Result<Duration, BoxError> {
+    pub(crate) async fn pause(&mut self, cluster: KafkaCluster, promotion: Promotion) -> Result<Duration, BoxError> {
         let promoting = tokio::task::spawn_blocking(move || {
-            std::thread::sleep(seconds(2));
-            promotion
-                .timeout(TIMEOUT)
-                .run(&cluster)
-                .inspect(|_| std::thread::sleep(seconds(2)))
+            std::thread::sleep(Self::MARGIN);
+            promotion.run(&cluster).inspect(|_| std::thread::sleep(Self::MARGIN))
         });
         let (mut calls, mut ticks, mut highest) = (Vec::new(), tokio::time::interval(millis(5)), Duration::ZERO);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -142,17 +156,23 @@ impl Caller {
     }
 }
 
+/// Replies with the count of each card, and returns those counts.
+pub(crate) fn count_requests(builder: &StreamsBuilder, requests: &str, replies: &str) -> KStream<i64, i64> {
+    let mut features = Rolling::<i64>::named("card");
+    let [count] = features.count("payments", [days(30)]);
+    let cards = builder.requests::<i64, i64>(requests, replies).group_by_key();
+    let counts = cards.rolling(features, move |_, recent| recent[count]);
+    counts.reply();
+    counts
+}
+
 fn start_service(
     harness: &mut Harness,
     [input, output]: &[String; 2],
     configure: impl FnOnce(StreamsConfig) -> StreamsConfig,
 ) -> Result<Run, BoxError> {
-    let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
-    let [count] = features.count("payments", [days(30)]);
-    let cards = builder
-        .requests::<i64, i64>(input.as_str(), output.as_str())
-        .group_by_key();
-    cards.rolling(features, move |_, recent| recent[count]).reply();
+    let builder = StreamsBuilder::exact();
+    count_requests(&builder, input, output);
     // Only in a streams group does the broker delay the tasks until `launch` has paused the application.
     let configure = |config| {
         configure(config)
@@ -174,11 +194,7 @@ pub(crate) fn requests(harness: &mut Harness, options: &Options) -> Result<(), B
         let live = start_service(harness, &topics, |config| {
             if has_journal { config.journal(JOURNAL) } else { config }
         })?;
-        let client = harness
-            .cluster
-            .requester::<i64, i64, i64>(&topics[0], &topics[1])?
-            .timeout(TIMEOUT);
-        let mut caller = Caller { client, sent: 0 };
+        let mut caller = Caller::new(&harness.cluster, &topics[0], &topics[1])?;
         let commits = runtime.block_on(caller.commits_per_request(&live))?;
         println!(
             "Commits per request {} a journal: {commits:.2}",
@@ -191,7 +207,10 @@ pub(crate) fn requests(harness: &mut Harness, options: &Options) -> Result<(), B
             let mut pauses = Vec::new();
             for next in [&follower, &live].repeat(options.pairs.into()) {
                 next.catch_up(0)?;
-                let pause = caller.pause(harness.cluster.clone(), Promotion::of(next.id.as_str()));
+                let pause = caller.pause(
+                    harness.cluster.clone(),
+                    Promotion::of(next.id.as_str()).timeout(TIMEOUT),
+                );
                 pauses.push(runtime.block_on(pause)?.as_secs_f64());
             }
             println!(
