@@ -20,7 +20,7 @@ const TEST_FEATURES: [&str; 4] = [
 
 /// The features that the step `Check` adds to the pure Rust build, because the tests run without them.
 const CHECKED_FEATURES: &str = "millstream/mimalloc,millstream-test-broker/containers,millstream-pipelines/_adapters,\
-    millstream-connectors/_rabbitmq-tests";
+    millstream-connectors/_postgres-tests,millstream-connectors/_rabbitmq-tests";
 
 /// The only feature that cannot be checked without a further system package. Its bindings are generated from headers.
 pub(crate) const KERBEROS: &str = "kerberos";

@@ -1,4 +1,5 @@
 //! Tests that take minutes, or need old brokers or other servers.
+mod accounts;
 mod beside_kafka_streams;
 mod broker_limits;
 mod broker_time;

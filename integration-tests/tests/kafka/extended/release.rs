@@ -3,15 +3,30 @@ use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Command,
+    sync::{Mutex, PoisonError},
 };
 
 use millstream_integration_tests::kafka::cache_dir;
 
 /// Returns the path of the program. `main` is its source file in `src/bin`. `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt one.
 pub(super) fn build(commit: &str, main: &str) -> PathBuf {
+    build_with(commit, main, "")
+}
+
+/// Like `build`, with the adapters for PostgreSQL and Redis.
+pub(super) fn build_with_sinks(commit: &str, main: &str) -> PathBuf {
+    let connectors =
+        r#"millstream-connectors = { path = "../millstream/connectors", features = ["postgres", "redis"] }"#;
+    build_with(commit, main, connectors)
+}
+
+fn build_with(commit: &str, main: &str, dependency: &str) -> PathBuf {
+    // The programs of one release share a directory.
+    static BUILDING: Mutex<()> = Mutex::new(());
     if let Some(prebuilt) = env::var_os("MILLSTREAM_TEST_RELEASED_APP") {
         return prebuilt.into();
     }
+    let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let directory = cache_dir().unwrap().join(format!("release-{commit}"));
     let (library, app) = (directory.join("millstream"), directory.join("app"));
@@ -26,6 +41,7 @@ pub(super) fn build(commit: &str, main: &str) -> PathBuf {
         .args(["archive", commit, "-o"])
         .arg(&archive));
     run(Command::new("tar").current_dir(&library).arg("-xf").arg(&archive));
+    let name = main.split(['/', '.']).next().unwrap();
     let main = tests.join("src/bin").join(main);
     let manifest = format!(
         r#"
@@ -34,10 +50,11 @@ pub(super) fn build(commit: &str, main: &str) -> PathBuf {
         name = "released-app"
         edition = "2024"
         [[bin]]
-        name = "released-app"
+        name = {name:?}
         path = {main:?}
         [dependencies]
         millstream = {{ path = "../millstream", default-features = false, features = ["rocksdb"] }}
+        {dependency}
         clap = {{ version = "4", features = ["derive"] }}
         serde = {{ version = "1", features = ["derive"] }}
         serde_json = "1"
@@ -53,7 +70,7 @@ pub(super) fn build(commit: &str, main: &str) -> PathBuf {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(&app).env_remove("RUSTC_WORKSPACE_WRAPPER");
     run(cargo.args(["build", "--quiet", "--target-dir", "target"]));
-    app.join("target/debug/released-app")
+    app.join("target/debug").join(name)
 }
 
 fn run(command: &mut Command) {
