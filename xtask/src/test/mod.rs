@@ -91,8 +91,8 @@ const EXTENDED: &str = "extended::";
 
 /// The modules of broker tests that the step `Secured` skips. They either configure their own connections, or are slow
 /// and send only request types that other tests cover.
-const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults client::tls cluster_events deployments \
-    harness kerberos large_state log_identity page producer providers schema_registry secured";
+const NOT_SECURED: &str = "accounts beside_kafka_streams chaos_smoke client::faults client::tls cluster_events \
+    deployments harness kerberos large_state log_identity page producer providers schema_registry secured";
 
 /// Git pathspecs of the test files that the workspace build must include. The excluded files run in other steps.
 const WORKSPACE_TESTS: [&str; 15] = [

@@ -7,6 +7,7 @@ use std::{
 
 use clap::Args;
 use millstream::{
+    dsl::topology::Risk,
     prelude::*,
     versions::{Promotion, internal},
 };
@@ -26,6 +27,8 @@ use crate::{
 
 /// For a backlog, and for a promotion.
 const LIMIT: Duration = Duration::from_secs(1_800);
+/// Between requests. A busier caller would leave a small machine no time to read the table.
+const INTERVAL: Duration = millis(100);
 /// One in this many rows differs between the versions.
 const CHANGED: i64 = 100;
 
@@ -46,6 +49,8 @@ impl Instance {
     /// Answers each line of its input once it has caught up.
     pub(crate) fn run(self) -> Result<(), BoxError> {
         let (builder, is_second, table) = (StreamsBuilder::exact(), self.follow.is_some(), self.topics[3].as_str());
+        // No key is both a card and a row.
+        builder.accept(Risk::OutputOrder);
         let counts = count_requests(&builder, &self.topics[0], &self.topics[1]);
         counts.map_values(i64::to_string).to(table);
         let rows = builder.stream::<i64, String>(self.topics[2].as_str());
@@ -160,7 +165,7 @@ impl Service {
         let next = &mut self.versions[self.times.len() % 2];
         next.catch_up()?;
         let (promotion, start) = (Promotion::of(next.id.as_str()).timeout(LIMIT), Instant::now());
-        let pause = runtime.block_on(self.caller.pause(harness.cluster.clone(), promotion))?;
+        let pause = runtime.block_on(self.caller.pause(harness.cluster.clone(), promotion, INTERVAL))?;
         let times = [pause, start.elapsed() - 2 * Caller::MARGIN].map(|time| time.as_secs_f64());
         let outcome = internal::service(&harness.cluster, &next.id)?.outcome;
         let counts = outcome.and_then(|outcome| outcome.rows.get(&self.table).copied());

@@ -136,13 +136,18 @@ impl Caller {
         Ok((live.app.metrics().commits - before) as f64 / SEQUENTIAL_REQUESTS as f64)
     }
 
-    /// Returns the highest latency of 200 requests a second, from two seconds before a promotion until two after it.
-    pub(crate) async fn pause(&mut self, cluster: KafkaCluster, promotion: Promotion) -> Result<Duration, BoxError> {
+    /// Returns the highest latency of a request every `interval`, from two seconds before a promotion until two after it.
+    pub(crate) async fn pause(
+        &mut self,
+        cluster: KafkaCluster,
+        promotion: Promotion,
+        interval: Duration,
+    ) -> Result<Duration, BoxError> {
         let promoting = tokio::task::spawn_blocking(move || {
             std::thread::sleep(Self::MARGIN);
             promotion.run(&cluster).inspect(|_| std::thread::sleep(Self::MARGIN))
         });
-        let (mut calls, mut ticks, mut highest) = (Vec::new(), tokio::time::interval(millis(5)), Duration::ZERO);
+        let (mut calls, mut ticks, mut highest) = (Vec::new(), tokio::time::interval(interval), Duration::ZERO);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         while !promoting.is_finished() {
             ticks.tick().await;
@@ -210,6 +215,7 @@ pub(crate) fn requests(harness: &mut Harness, options: &Options) -> Result<(), B
                 let pause = caller.pause(
                     harness.cluster.clone(),
                     Promotion::of(next.id.as_str()).timeout(TIMEOUT),
+                    millis(5),
                 );
                 pauses.push(runtime.block_on(pause)?.as_secs_f64());
             }

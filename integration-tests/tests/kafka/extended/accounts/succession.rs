@@ -120,7 +120,8 @@ fn twelve_versions_give_the_results_of_the_model_and_their_internal_topics_level
             sizes.values().sum::<usize>()
         );
         for (topic, bytes) in sizes.into_iter().filter(|_| number <= 4) {
-            early.entry(topic).and_modify(|most| *most = bytes.max(*most));
+            let most = early.entry(topic).or_default();
+            *most = bytes.max(*most);
         }
     }
     site.check_payments();
