@@ -99,9 +99,10 @@ impl Caller {
         Ok(Self { client, sent: 0 })
     }
 
+    /// Each card has one request in flight, because concurrent ones have no order.
     pub(crate) async fn send(&mut self, count: i64) -> Result<(), BoxError> {
         while self.sent < count {
-            for call in Vec::from_iter((self.sent..count).take(5_000).map(|_| self.call())) {
+            for call in Vec::from_iter((self.sent..count).take(CARDS as usize).map(|_| self.call())) {
                 call.await??;
             }
         }
