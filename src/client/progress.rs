@@ -232,12 +232,15 @@ impl Progress {
         {
             lag = 0;
         }
+        let partition_time = |o: &OffsetToCommit| {
+            (
+                o.partition.topic.clone(),
+                CommittedMetadata::decode(&o.metadata).partition_time,
+            )
+        };
         Ok(Remaining {
             max_fetched_ms: offsets.iter().filter_map(|o| time_seen(&o.metadata)).max(),
-            max_processed_ms: (offsets
-                .iter()
-                .map(|o| CommittedMetadata::decode(&o.metadata).partition_time))
-            .max(),
+            partition_times: offsets.iter().map(partition_time).collect(),
             next_due: offsets.iter().filter_map(|o| next_due_time(&o.metadata)).min(),
             records: (lag + held).max(pending.iter().any(|pending| pending.is_due).into()),
             open_stage: pending
@@ -286,8 +289,8 @@ pub(crate) struct Remaining {
     pub(crate) open_stage: u32,
     /// The highest input timestamp that any task has fetched, if the topology is ordered.
     pub(crate) max_fetched_ms: Option<i64>,
-    /// The highest timestamp that any task has processed.
-    pub(crate) max_processed_ms: Option<i64>,
+    /// The highest timestamp processed in each partition, with its topic.
+    pub(crate) partition_times: Vec<(Arc<str>, i64)>,
     /// A lower bound for the time of the next timer, expiry or window close, if the topology is ordered.
     pub(crate) next_due: Option<i64>,
 }

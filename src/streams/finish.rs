@@ -12,7 +12,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::{
         instance::spawn::{ThreadControls, blocking},
-        restore::horizon::{Chain, Finished},
+        restore::horizon::{Chain, Finished, InputTimes},
     },
 };
 
@@ -40,8 +40,8 @@ impl KafkaStreams {
     /// Call it after the input has ended, concurrently on every instance. The instance keeps running. Records that
     /// arrive later for the closed windows are late, also after a restart. This call triggers no punctuation.
     ///
-    /// With `Consumed::written_by`, it first waits until `finish` has succeeded in that application, and no input has followed
-    /// there or further up the chain. An exact application writes that fact to `APP-millstream-progress`.
+    /// With `Consumed::written_by`, it first waits until `finish` has succeeded in that application, and neither a start nor
+    /// input has followed there. Call it on the applications of a chain in their order. An exact application writes that fact to `APP-millstream-progress`.
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout`.
@@ -62,15 +62,15 @@ impl KafkaStreams {
             let finishing = Finishing(&running.controls);
             finishing.0.set_finishing(true);
             // The clock of a single topology would also include the records that the writers have dropped.
-            let writers_ms = Some(writers.time_ms).filter(|time| *time > 0);
+            let writers_ms = writers.time_ms();
             (writers_ms.iter()).for_each(|time| chain.horizon.observe_time(*time, running.clock.now().wall_ms));
             let is_followed = chain.can_be_followed() && !running.role.iter().any(|role| role.is_follower());
             let (mut before, mut finished) = (None, None);
             loop {
                 if is_followed && before == Some(u32::MAX) {
                     let writers = writers.clone();
-                    let describe = move |chain: &Chain, admin: &mut dyn Admin| chain.describe(admin, &writers);
-                    finished = Some(self.on_chain(&chain, (start, timeout), describe).await);
+                    let add = move |chain: &Chain, admin: &mut dyn Admin| chain.add_sources(admin, writers);
+                    finished = Some(self.on_chain(&chain, (start, timeout), add).await);
                 }
                 self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
                 let left = self.handle.read_progress((start, timeout), Progress::remaining).await?;
@@ -80,12 +80,13 @@ impl KafkaStreams {
                 // row agree, because committed offsets can become visible before the output of their transaction.
                 match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
                     Some(u32::MAX) => {
-                        let now_ms = running.clock.now().wall_ms;
-                        let time_ms = left
-                            .max_fetched_ms
-                            .or(left.max_processed_ms.filter(|time| *time <= now_ms));
+                        let times = InputTimes {
+                            clock_ms: left.max_fetched_ms.max(writers_ms).unwrap_or(-1),
+                            partitions: left.partition_times,
+                            wall_ms: running.clock.now().wall_ms,
+                        };
                         if let Some(finished) = finished {
-                            self.report_finish(&chain, finished, time_ms.unwrap_or(-1)).await;
+                            report_finish(chain, finished, times).await;
                         }
                         return Ok(());
                     }
@@ -121,19 +122,6 @@ impl KafkaStreams {
         }
     }
 
-    /// A failure is only logged, because the application's own results are complete. A reader's `finish` then times out.
-    async fn report_finish(&self, chain: &Arc<Chain>, finished: Result<Finished>, time_ms: i64) {
-        let chain = chain.clone();
-        let reported = blocking(move || {
-            let mut finished = finished?;
-            finished.time_ms = finished.time_ms.max(time_ms);
-            Ok(chain.report(chain.admin()?.as_mut(), finished)?)
-        });
-        if let Err(error) = reported.await {
-            tracing::warn!(%error, "could not write to the progress topic, so an application with written_by cannot finish");
-        }
-    }
-
     /// Runs a blocking call, and retries it while a leader moves.
     async fn on_chain<T: Send + 'static>(
         &self,
@@ -144,5 +132,13 @@ impl KafkaStreams {
         let chain = chain.clone();
         let call = move |_: &Progress| Ok(call(&chain, chain.admin()?.as_mut())?);
         self.handle.read_progress(wait, call).await
+    }
+}
+
+/// A failure is only logged, because the application's own results are complete. A reader's `finish` then times out.
+async fn report_finish(chain: Arc<Chain>, sources: Result<Finished>, times: InputTimes) {
+    let reported = blocking(move || Ok(chain.report(chain.admin()?.as_mut(), sources?, &times)?));
+    if let Err(error) = reported.await {
+        tracing::warn!(%error, "could not write to the progress topic, so an application with written_by cannot finish");
     }
 }

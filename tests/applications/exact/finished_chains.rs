@@ -5,7 +5,7 @@ use std::ops::Range;
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{TIMEOUT, close, cluster_with, running_app, write_numbers};
+use crate::support::{RawWriter, TIMEOUT, close, cluster_with, running_app, until, write_numbers};
 
 type Numbers = KStream<i64, i64>;
 
@@ -79,7 +79,7 @@ async fn each_finish_waits_for_the_input_of_all_earlier_applications() {
 
     close(first).await;
     site.write(36_000_000..36_000_200);
-    assert_fails(&third, "in has new records since second finished").await;
+    assert_fails(&third, "in has changed since second finished").await;
     let first = site.start("first", None, drop_negative).await;
     tokio::try_join!(third.finish(TIMEOUT), second.finish(TIMEOUT), first.finish(TIMEOUT)).unwrap();
     assert_eq!(site.read("third"), [100, 200]);
@@ -113,4 +113,59 @@ async fn the_finish_of_an_application_that_does_not_write_the_topic_releases_not
     let third = site.start("third", Some(("first", "second")), count_per_hour).await;
     assert_fails(&third, "does not write the topic").await;
     assert_eq!(site.read("third"), [0; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_behind_an_open_transaction_is_awaited() {
+    let site = Site::new();
+    site.write(0..100);
+    let mut open = RawWriter::in_transaction(&site.cluster, "in", TIMEOUT);
+    open.send(0, None, None, Some(1_100));
+    open.flush();
+    site.write(100..200);
+    let first = site.start("first", None, drop_negative).await;
+    let second = site.start("second", Some(("first", "first")), count_per_hour).await;
+    first.finish(TIMEOUT).await.unwrap();
+    assert_fails(&second, "because").await;
+    open.abort();
+    first.finish(TIMEOUT).await.unwrap();
+    second.finish(TIMEOUT).await.unwrap();
+    assert_eq!(site.read("second"), [200]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_withdraws_an_earlier_finish() {
+    let site = Site::new();
+    site.write(0..100);
+    let first = site.start("first", None, drop_negative).await;
+    first.finish(TIMEOUT).await.unwrap();
+    close(first).await;
+    let _first = site.start("first", None, drop_negative).await;
+    let is_reported = || {
+        let reports = (site.cluster).read::<String, String>("first-millstream-progress", StringSerde, StringSerde);
+        let is_new = |(_, report): &(_, String)| report.contains("time_ms") && !report.contains("finished");
+        reports.unwrap().last().is_some_and(is_new)
+    };
+    until("the new instance reports", is_reported).await;
+    let second = site.start("second", Some(("first", "first")), count_per_hour).await;
+    assert_fails(&second, "has not finished since its last start").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unrelated_topic_of_the_writer_does_not_advance_the_clock() {
+    let site = Site::new();
+    site.cluster.create_topics(&["other"], 4).unwrap();
+    write_numbers(&site.cluster, "other", [(1, 1, 1_000_000_000)]);
+    let builder = StreamsBuilder::exact();
+    builder.stream::<i64, i64>("in").to("first");
+    builder.stream::<i64, i64>("other").to("third");
+    let app = KafkaStreams::builder("first").state_dir(site.dir.path().join("first"));
+    let first = running_app(app, &site.cluster, builder.build().unwrap()).await;
+    let second = site.start("second", Some(("first", "first")), count_per_hour).await;
+    for numbers in [0..100, 36_000_000..36_000_200] {
+        site.write(numbers);
+        first.finish(TIMEOUT).await.unwrap();
+        second.finish(TIMEOUT).await.unwrap();
+    }
+    assert_eq!(site.read("second"), [100, 200]);
 }

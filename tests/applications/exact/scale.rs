@@ -41,7 +41,7 @@ impl Shop {
             .map_values(|text| text.trim().parse::<i64>().unwrap())
             .to("sales");
         let app = KafkaStreams::builder("shop").state_dir(self.dir.path().join(name));
-        let app = app.session_timeout(seconds(30)).repartition_purge_interval(hours(1));
+        let app = app.session_timeout(seconds(120)).repartition_purge_interval(hours(1));
         // Back-pressure acts between two turns of a task, and this bounds a turn on any machine.
         let app = app.buffered_records_per_partition(100);
         running_app(app, &cluster, builder.build().unwrap()).await
@@ -150,6 +150,35 @@ async fn an_idle_instance_does_not_poll_all_offsets() {
 }
 
 /// Half of 100 MB arrive for the instance that runs. None of it can have a result yet, so all beyond 32 MiB should stay in its topic.
+/// Returns how many records an instance has processed when it has paused at the limit.
+async fn until_paused(app: &KafkaStreams) -> u64 {
+    until("the limit is near", || app.metrics().records_processed > 3_000).await;
+    let mut processed = 0;
+    while processed != app.metrics().records_processed {
+        processed = app.metrics().records_processed;
+        tokio::time::sleep(seconds(2)).await;
+    }
+    processed
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_is_away_pauses_its_writer() {
+    let shop = Shop::new(1);
+    let apps = [shop.start("one").await, shop.start("two").await];
+    let tasks = |app: &KafkaStreams| app.metrics_handle().report().tasks;
+    until("each has one task", || apps.iter().all(|app| tasks(app).len() == 1)).await;
+    shop.pay(0..1, 0);
+    shop.assert_sorted(1).await;
+    let (writers, readers): (Vec<_>, Vec<_>) = apps.into_iter().partition(|app| &*tasks(app)[0].task == "0_0");
+    for reader in readers {
+        reader.close(CloseOptions::default().remain_in_group()).await.unwrap();
+    }
+    tokio::time::sleep(seconds(1)).await;
+    shop.pay(1..6_000, 10_000);
+    let processed = until_paused(&writers[0]).await;
+    assert!(processed <= 4_200, "{processed} records of 10 kB were sent ahead");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_instance_pauses_the_writers_of_the_others() {
     let shop = Shop::new(4);
@@ -161,12 +190,7 @@ async fn a_stalled_instance_pauses_the_writers_of_the_others() {
     tokio::time::sleep(seconds(1)).await;
     shop.pay(0..10_000, 10_000);
     one.handle().resume().unwrap();
-    until("the limit is near", || one.metrics().records_processed > 3_000).await;
-    let mut processed = 0;
-    while processed != one.metrics().records_processed {
-        processed = one.metrics().records_processed;
-        tokio::time::sleep(seconds(2)).await;
-    }
+    let processed = until_paused(&one).await;
     assert!(processed <= 4_200, "{processed} records of 10 kB were sent ahead");
     two.handle().resume().unwrap();
     // Only a stall may time out, however long a busy machine needs for 100 MB. Each payment is processed twice.

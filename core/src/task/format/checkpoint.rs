@@ -108,6 +108,12 @@ pub fn has_checkpoint(metadata: &str, cluster: u32) -> bool {
     metadata.checkpoint.is_some() && metadata.lineages().all(|(lineage, _)| lineage.cluster == cluster)
 }
 
+/// Returns the stamp below which the reader of an ordered topic's partition has fetched every record.
+#[doc(hidden)]
+pub fn fetched_below(metadata: &str) -> Option<Stamp> {
+    Some(OffsetMetadata::decode(metadata).checkpoint?.min_promise)
+}
+
 pub fn time_seen(metadata: &str) -> Option<i64> {
     OffsetMetadata::decode(metadata).max_fetched_ms
 }

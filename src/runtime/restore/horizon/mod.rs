@@ -26,7 +26,7 @@ use std::{
 use delayed::DelayedTopics;
 use layout::Layout;
 use max_delay::MaxDelay;
-pub(crate) use progress::{Chain, Finished};
+pub(crate) use progress::{Chain, Finished, InputTimes};
 use progress::{ProgressExchange, Upstream};
 pub(crate) use shared::SharedHorizon;
 use shared::{Horizons, Progress};
@@ -236,6 +236,10 @@ impl HorizonTracker {
         }
     }
 
+    pub(in crate::runtime) fn start(&self, now: Now) {
+        self.shared.start(now.wall_ms);
+    }
+
     pub(in crate::runtime) fn has_upstream(&self) -> bool {
         !self.upstream.is_empty()
     }
@@ -393,6 +397,9 @@ impl HorizonTracker {
                         .for_each(|time| self.shared.observe_time(time, wall_ms));
                     self.warn_of_unread_unordered_topics(&offsets);
                     self.follow_warm_start(&offsets);
+                    self.progress
+                        .iter_mut()
+                        .for_each(|progress| progress.follow_offsets(&offsets));
                 }
                 Ok(_) => {}
                 Err(error) => {

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
     },
 };
@@ -75,7 +75,7 @@ pub(in crate::runtime) struct Progress {
     pub(in crate::runtime) promises: Arc<BTreeMap<TopicPartition, ReportedPromises>>,
     /// It lists the topics whose promises are reported.
     pub(in crate::runtime) markers: Arc<MarkerTargets>,
-    /// For each repartition topic, the stamp below which the readers that report have processed everything.
+    /// For each repartition topic, the stamp below which its readers have processed everything.
     pub(in crate::runtime) slowest_readers: BTreeMap<Arc<str>, Stamp>,
 }
 
@@ -93,6 +93,8 @@ struct ThreadProgress {
 pub(crate) struct SharedHorizon {
     /// Whether the tracker runs.
     is_active: AtomicBool,
+    /// The wall-clock time at which the instance started.
+    started_ms: OnceLock<i64>,
     max_seen_ms: AtomicI64,
     /// The highest time of each topic that is read without ordering. It has no part in the clock.
     unordered_ms: Mutex<BTreeMap<Arc<str>, i64>>,
@@ -107,8 +109,8 @@ pub(crate) struct SharedHorizon {
     is_awaited: AtomicBool,
     /// Whether a task needs newer end offsets to find out if a partition is idle.
     needs_lookup: AtomicBool,
-    /// The last `finish` of each application that `written_by` names.
-    finished: Mutex<BTreeMap<Arc<str>, Finished>>,
+    /// The last `finish` of this application, and of each that `written_by` names.
+    finished: Mutex<BTreeMap<Arc<str>, Option<Finished>>>,
     /// The stream threads, by index.
     threads: Mutex<BTreeMap<usize, ThreadProgress>>,
 }
@@ -117,6 +119,7 @@ impl SharedHorizon {
     pub(in crate::runtime) fn new(tracker: Arc<dyn Waker>) -> Self {
         Self {
             is_active: AtomicBool::new(false),
+            started_ms: OnceLock::new(),
             max_seen_ms: AtomicI64::new(-1),
             unordered_ms: Mutex::default(),
             defers_future_times: AtomicBool::new(true),
@@ -134,6 +137,15 @@ impl SharedHorizon {
 
     fn threads(&self) -> MutexGuard<'_, BTreeMap<usize, ThreadProgress>> {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Only the first call counts.
+    pub(super) fn start(&self, wall_ms: i64) {
+        self.started_ms.get_or_init(|| wall_ms);
+    }
+
+    pub(super) fn started_ms(&self) -> i64 {
+        self.started_ms.get().copied().unwrap_or(0)
     }
 
     pub(super) fn activate(&self) {
@@ -216,14 +228,14 @@ impl SharedHorizon {
         self.threads().values().map(of_topic).collect()
     }
 
-    pub(super) fn set_finished(&self, application: Arc<str>, finished: Finished) {
+    pub(super) fn set_finished(&self, application: Arc<str>, finished: Option<Finished>) {
         let mut all = self.finished.lock().unwrap_or_else(PoisonError::into_inner);
         all.insert(application, finished);
     }
 
     pub(super) fn finished(&self, application: &str) -> Option<Finished> {
         let all = self.finished.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(application).cloned()
+        all.get(application)?.clone()
     }
 
     pub(crate) fn observe_time(&self, time: i64, wall_ms: i64) {

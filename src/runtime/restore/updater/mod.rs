@@ -262,6 +262,7 @@ impl StateUpdater {
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
+        parts.horizon.iter().for_each(|horizon| horizon.start(now));
         // An instance without tasks may still wait for the end of a warm start, or of another application's input.
         if let Some(horizon) = &mut parts.horizon
             && (self.has_opened_task

@@ -39,7 +39,7 @@ pub(super) use source::Source;
 pub use crate::task::{
     format::{
         HistoryPhase,
-        checkpoint::{has_checkpoint, processed_below, read_below, time_seen},
+        checkpoint::{fetched_below, has_checkpoint, processed_below, read_below, time_seen},
         stamp::{is_marker, stamp_time, unstamped},
     },
     output::Stamper,

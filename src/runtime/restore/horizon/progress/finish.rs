@@ -1,7 +1,7 @@
 //! Passes the end of the input along a chain of applications.
 //!
 //! When `finish` succeeds, it writes a report that says so. The `finish` of an application with `written_by` waits for that
-//! report. It holds only while no input has followed, so it has the end offsets of every source topic further up the chain.
+//! report. It holds only until an instance starts or input follows, so it has the end offsets of every source topic further up the chain.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,22 +18,53 @@ use super::{
 use crate::{
     cluster::{Admin, Cluster, ClusterError, ErrorClass, Isolation, ProducerConfig, Result, Step},
     config::StreamsConfig,
-    dsl::engine::{TopicRef, Topology},
+    dsl::{
+        engine::{TopicRef, Topology},
+        topology::OutputPlan,
+    },
     runtime::{
         io::wake::{Park, ThreadWaker},
         topics::{self, Topic},
     },
 };
 
+/// A timestamp that is further ahead of the wall clock advances no clock, as in an ordered source.
+const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
+
 /// Says that an application has written all results of its input.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Finished {
-    /// The keys of its output topics.
-    pub(super) outputs: Vec<u64>,
-    /// The highest event time of that input.
-    pub(crate) time_ms: i64,
-    /// The sum of the end offsets of each source topic, also of the applications that it follows.
-    ends: BTreeMap<String, i64>,
+    /// The wall-clock time of the report.
+    pub(super) at_ms: i64,
+    /// The key of each output topic, with the highest event time of the input from which it derives.
+    outputs: BTreeMap<u64, i64>,
+    /// The key and the sum of the end offsets of each source topic, also of the applications that it follows.
+    ends: BTreeMap<String, (u64, i64)>,
+}
+
+impl Finished {
+    /// Keeps one of the keys for each topic. Returns `None` if the application does not write all of them.
+    pub(super) fn of_outputs(&self, topics: impl Iterator<Item = [u64; 2]>) -> Option<Self> {
+        let output = |keys: [u64; 2]| keys.into_iter().find_map(|key| Some((key, *self.outputs.get(&key)?)));
+        let outputs = topics.map(output).collect::<Option<_>>()?;
+        Some(Self {
+            outputs,
+            ..self.clone()
+        })
+    }
+
+    pub(crate) fn time_ms(&self) -> Option<i64> {
+        self.outputs.values().copied().max().filter(|time| *time >= 0)
+    }
+}
+
+/// How far the input of an application has advanced.
+pub(crate) struct InputTimes {
+    /// The highest event time of the ordered input, or -1.
+    pub(crate) clock_ms: i64,
+    /// The highest timestamp processed in each partition, with its topic.
+    pub(crate) partitions: Vec<(Arc<str>, i64)>,
+    pub(crate) wall_ms: i64,
 }
 
 /// An instance's place in a chain, during one call of `finish`. The methods block.
@@ -63,34 +94,68 @@ impl Chain {
         let mut all = Finished::default();
         for name in BTreeSet::from_iter(self.topology.order_plan().written_by.values()) {
             let Some(finished) = self.horizon.finished(name) else {
-                return Ok(Err(format!("{name} has not finished, or does not write the topic")));
+                return Ok(Err(format!(
+                    "{name} has not finished since its last start, or does not write the topic"
+                )));
             };
-            let ends = end_sums(admin, finished.ends.keys().cloned().collect())?;
+            // The high watermarks also show the records behind an open transaction, which the application has not read.
+            let ends = end_sums(
+                admin,
+                finished.ends.keys().cloned().collect(),
+                Isolation::ReadUncommitted,
+            )?;
             if let Some(topic) = ends.keys().find(|topic| ends[*topic] != finished.ends[*topic]) {
-                return Ok(Err(format!("{topic} has new records since {name} finished")));
+                return Ok(Err(format!(
+                    "{topic} has changed since {name} finished, or has an open transaction"
+                )));
             }
-            all.time_ms = all.time_ms.max(finished.time_ms);
+            all.outputs.extend(finished.outputs);
             all.ends.extend(ends);
         }
         Ok(Ok(all))
     }
 
-    /// Adds the application's own topics to the reports of its `writers`. Call it before the last check of the lag.
-    pub(crate) fn describe(&self, admin: &mut dyn Admin, writers: &Finished) -> Result<Finished> {
+    /// Adds the application's own sources to the reports of its `writers`. Call it before the last check of the lag.
+    pub(crate) fn add_sources(&self, admin: &mut dyn Admin, mut writers: Finished) -> Result<Finished> {
         let sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
         let sources = sources.filter(|topic| matches!(topic, TopicRef::External(_)));
-        let mut ends = end_sums(admin, sources.map(|topic| topic.name().to_string()).collect())?;
-        ends.extend(writers.ends.clone());
-        let (plans, mut cluster_id) = (self.topology.output_plans(), None);
-        let names = Vec::from_iter(plans.keys().flatten().map(ToString::to_string));
-        let mut outputs = report::keys(admin, &mut cluster_id, &names)?;
-        outputs.extend((plans.contains_key(&None)).then(|| report::dynamic_key(cluster_id.as_deref())));
-        let time_ms = writers.time_ms;
-        Ok(Finished { outputs, time_ms, ends })
+        let names = sources.map(|topic| topic.name().to_string()).collect();
+        writers.ends.extend(end_sums(admin, names, Isolation::ReadCommitted)?);
+        Ok(writers)
     }
 
-    /// Writes the report. It creates the progress topic, because the next application may start only later.
-    pub(crate) fn report(&self, admin: &mut dyn Admin, finished: Finished) -> Result<()> {
+    /// Returns the time of each output. A topic without a lane has no part in the clock, and counts only for its own outputs.
+    fn outputs(&self, admin: &mut dyn Admin, times: &InputTimes) -> Result<BTreeMap<u64, i64>> {
+        let (plans, mut cluster_id) = (self.topology.output_plans(), None);
+        let names = Vec::from_iter(plans.keys().flatten().map(ToString::to_string));
+        let keys = report::keys(admin, &mut cluster_id, &names)?;
+        let dynamic = (plans.contains_key(&None)).then(|| report::dynamic_key(cluster_id.as_deref()));
+        let time_of = |plan: &OutputPlan| {
+            let parts = (self.topology.subtopologies().iter()).filter(|part| plan.subtopologies.contains(&part.id));
+            let unordered = (parts.flat_map(|part| &part.sources))
+                .filter(|topic| self.topology.order_plan().lane_of(topic).is_none());
+            let unordered = BTreeSet::from_iter(unordered.map(TopicRef::name));
+            let own = times.partitions.iter().filter(|(topic, _)| unordered.contains(topic));
+            (own.map(|(_, time)| *time))
+                .filter(|time| time.saturating_sub(times.wall_ms) <= MAX_AHEAD_MS)
+                .fold(times.clock_ms, i64::max)
+        };
+        Ok(dynamic
+            .into_iter()
+            .chain(keys)
+            .zip(plans.values().map(time_of))
+            .collect())
+    }
+
+    /// Writes the report, which the instance then repeats. It creates the progress topic, because the next application may
+    /// start only later.
+    pub(crate) fn report(&self, admin: &mut dyn Admin, sources: Finished, times: &InputTimes) -> Result<()> {
+        let finished = Finished {
+            at_ms: times.wall_ms,
+            outputs: self.outputs(admin, times)?,
+            ends: sources.ends,
+        };
+        (self.horizon).set_finished(self.config.application_id.as_str().into(), Some(finished.clone()));
         let topic = Topic::progress(&self.config.application_id, &self.config);
         let name = topic.name().clone();
         topics::create(admin, &[topic])?;
@@ -114,15 +179,16 @@ impl Chain {
     }
 }
 
-fn end_sums(admin: &mut dyn Admin, topics: Vec<String>) -> Result<BTreeMap<String, i64>> {
+fn end_sums(admin: &mut dyn Admin, topics: Vec<String>, isolation: Isolation) -> Result<BTreeMap<String, (u64, i64)>> {
     if topics.is_empty() {
         return Ok(BTreeMap::new());
     }
+    let keys = report::keys(admin, &mut None, &topics)?;
     let partitions = admin.partitions(&topics, REQUEST_TIMEOUT)?;
-    let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
-    let mut sums = BTreeMap::from_iter(topics.into_iter().map(|topic| (topic, 0)));
+    let bounds = admin.offsets(&partitions, isolation, REQUEST_TIMEOUT)?;
+    let mut sums = BTreeMap::from_iter(topics.into_iter().zip(keys.into_iter().map(|key| (key, 0))));
     for (partition, (_, end)) in partitions.iter().zip(bounds) {
-        *sums.entry(partition.topic.to_string()).or_default() += end;
+        sums.entry(partition.topic.to_string()).or_default().1 += end;
     }
     Ok(sums)
 }

@@ -16,7 +16,7 @@ mod upstream;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use channel::{Channel, RETURN_TIMEOUT};
-pub(crate) use finish::{Chain, Finished};
+pub(crate) use finish::{Chain, Finished, InputTimes};
 use outputs::Outputs;
 use peers::{HEARTBEAT_INTERVAL, Peers, is_awaited};
 use report::{Report, TopicReport};
@@ -29,10 +29,13 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Admin, ClusterError, Result, TopicPartition, Waker},
-    dsl::{engine::mutants::is_injected, topology::manifest::progress_topic},
+    cluster::{Admin, ClusterError, OffsetToCommit, Result, TopicPartition, Waker},
+    dsl::{
+        engine::{Stamp, mutants::is_injected},
+        topology::manifest::progress_topic,
+    },
     runtime::{io::retry::AUTHORIZATION_ERRORS, shared::blueprint::Blueprint},
-    task::order::{MarkerTargets, Promise, ReportedPromises},
+    task::order::{MarkerTargets, Promise, ReportedPromises, fetched_below},
 };
 
 /// How long partitions may be unreported before they get markers. A start or a rebalance then needs none.
@@ -58,6 +61,8 @@ pub(super) struct ProgressExchange {
     /// The last report, unless an instance may have missed it.
     sent: Option<Report>,
     unreported_since: Option<Duration>,
+    /// The position of each reader in its committed offset. It counts while the partition is unreported.
+    committed_positions: BTreeMap<TopicPartition, Stamp>,
     /// Whether reports have arrived since the promises were last compared with those in `progress`.
     has_unchecked_reports: bool,
     refresh_at: Duration,
@@ -87,6 +92,7 @@ impl ProgressExchange {
             peers: Peers::default(),
             sent: None,
             unreported_since: None,
+            committed_positions: BTreeMap::new(),
             has_unchecked_reports: false,
             refresh_at: Duration::ZERO,
             progress: Progress::default(),
@@ -96,6 +102,11 @@ impl ProgressExchange {
 
     pub(super) fn has_unreported_partitions(&self) -> bool {
         self.unreported_since.is_some()
+    }
+
+    pub(super) fn follow_offsets(&mut self, offsets: &[OffsetToCommit]) {
+        let position = |offset: &OffsetToCommit| Some((offset.partition.clone(), fetched_below(&offset.metadata)?));
+        self.committed_positions = offsets.iter().filter_map(position).collect();
     }
 
     /// Passes on to the readers of the outputs that the inputs have skipped updates.
@@ -204,6 +215,8 @@ impl ProgressExchange {
             seen_ms: self.shared.max_seen_ms(),
             topics: layout.iter().filter_map(describe).collect(),
             outputs: self.outputs.describe(layout, &self.shared.completed()),
+            started_ms: self.shared.started_ms(),
+            finished: self.shared.finished(&self.b.config.application_id),
             ..Report::EMPTY
         }
     }
@@ -249,7 +262,15 @@ impl ProgressExchange {
                 let unreported = (0..input.partitions).filter(|n| is_overdue && readers[*n as usize].is_none());
                 markers.insert(name.clone(), unreported.collect());
             }
-            let slowest = readers.into_iter().flatten().min().filter(|_| input.writers.is_some());
+            let committed = |n| {
+                self.committed_positions
+                    .get(&TopicPartition::new(name.clone(), n))
+                    .copied()
+            };
+            let position = |(n, reported): (i32, Option<Stamp>)| reported.or_else(|| committed(n)).unwrap_or_default();
+            // A reader that reports does not commit each promise, so offsets cannot replace reports that this instance misses.
+            let is_known = input.writers.is_some() && !self.peers.is_empty();
+            let slowest = is_known.then(|| (0..).zip(readers).map(position).min()).flatten();
             self.progress
                 .slowest_readers
                 .extend(slowest.map(|stamp| (name.clone(), stamp)));

@@ -42,6 +42,10 @@ impl Peers {
         self.reports.retain(|(_, at)| now.saturating_sub(*at) < EXPIRY);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.reports.is_empty()
+    }
+
     pub(super) fn know_time(&self, seen_ms: i64) -> bool {
         self.reports.iter().any(|(report, _)| report.seen_ms >= seen_ms)
     }

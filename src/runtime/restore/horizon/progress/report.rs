@@ -25,6 +25,9 @@ pub(super) struct Report {
     /// The input topics and the output topics, by their [`keys`].
     pub(super) topics: BTreeMap<u64, TopicReport>,
     pub(super) outputs: BTreeMap<u64, OutputReport>,
+    /// The wall-clock time at which the instance started, or zero. That withdraws any earlier `finished`.
+    #[serde(default)]
+    pub(super) started_ms: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) finished: Option<Finished>,
 }
@@ -35,6 +38,7 @@ impl Report {
         seen_ms: -1,
         topics: BTreeMap::new(),
         outputs: BTreeMap::new(),
+        started_ms: 0,
         finished: None,
     };
 }
@@ -209,12 +213,13 @@ mod tests {
             seen_ms: 9,
             topics: [(3, topic)].into(),
             outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)], 2, false).unwrap())].into(),
+            started_ms: 5,
             finished: None,
         };
         let text = concat!(
             r#"{"sender":8,"seen_ms":9,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,
             r#""promises":[[[0,1],[0,[5,1],-1]],[[2,2],[0,[6,1],-1]],[[3,3],[1,[6,1],-1]]]}},"#,
-            r#""outputs":{"4":{"tasks":3,"own":[[1,2]],"time_ms":6,"hold_ms":2}}}"#
+            r#""outputs":{"4":{"tasks":3,"own":[[1,2]],"time_ms":6,"hold_ms":2}},"started_ms":5}"#
         );
         assert_eq!(serde_json::to_string(&report).unwrap(), text);
         assert_eq!(serde_json::from_str::<Report>(text).unwrap(), report);

@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::{
     super::{REFRESH_INTERVAL, REQUEST_TIMEOUT, SharedHorizon},
+    finish::Finished,
     peers::EXPIRY,
     reader::Reader,
     report::{self, OutputReport, Report},
@@ -99,6 +100,9 @@ pub(in crate::runtime::restore::horizon) struct Upstream {
     served_at: Option<Duration>,
     /// Why no report has them.
     cause: String,
+    /// The last start of an instance, and the last `finish`.
+    started_ms: i64,
+    finished: Option<Finished>,
 }
 
 impl Upstream {
@@ -143,6 +147,8 @@ impl Upstream {
             received_at: Duration::ZERO,
             served_at: None,
             cause: String::new(),
+            started_ms: 0,
+            finished: None,
         };
         Ok(outputs.into_iter().map(follow).collect())
     }
@@ -194,13 +200,21 @@ impl Upstream {
                     output.add(known);
                 }
             }
-            if let Some(finished) = &report.finished
-                && (self.outputs.values())
-                    .all(|own| finished.outputs.iter().any(|key| [own.key, dynamic].contains(key)))
-            {
-                self.shared.set_finished(self.name.clone(), finished.clone());
+            self.started_ms = self.started_ms.max(report.started_ms);
+            if report.finished.as_ref().map(|new| new.at_ms) > self.finished.as_ref().map(|old| old.at_ms) {
+                self.finished.clone_from(&report.finished);
             }
         }
+        // A later start may have brought other sources, a reset, or more messages of a source connector.
+        let finished = self
+            .finished
+            .as_ref()
+            .filter(|finished| finished.at_ms >= self.started_ms);
+        let keys = self.outputs.values().map(|output| [output.key, dynamic]);
+        (self.shared).set_finished(
+            self.name.clone(),
+            finished.and_then(|finished| finished.of_outputs(keys)),
+        );
         if !reports.is_empty() {
             self.received_at = now;
             match self
