@@ -41,7 +41,8 @@ impl KafkaStreams {
     /// arrive later for the closed windows are late, also after a restart. This call triggers no punctuation.
     ///
     /// With `Consumed::written_by`, it first waits until `finish` has succeeded in that application, and neither a start nor
-    /// input has followed there. Call it on the applications of a chain in their order. An exact application writes that fact to `APP-millstream-progress`.
+    /// input has followed there. Call it on the applications of a chain in their order. An exact application writes a report to
+    /// `APP-millstream-progress` when this call succeeds.
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout`.

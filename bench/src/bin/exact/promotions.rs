@@ -46,7 +46,7 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    /// Answers each line of its input once it has caught up.
+    /// Responds to each line of its input once it has caught up.
     pub(crate) fn run(self) -> Result<(), BoxError> {
         let (builder, is_second, table) = (StreamsBuilder::exact(), self.follow.is_some(), self.topics[3].as_str());
         // No key is both a card and a row.
