@@ -242,15 +242,16 @@ async fn records_stay_in_the_topic_while_their_application_reports_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_stay_in_the_topic_while_another_source_stalls() {
     let (chain, builder) = (Chain::new(), StreamsBuilder::exact());
-    chain.cluster.create_topics(&["logs"], 4).unwrap();
+    chain.cluster.create_topics(&["logs", "archive"], 4).unwrap();
     let [scores, logs] = [("scores", "scorer"), ("logs", "absent")]
         .map(|(topic, writer)| builder.stream(Consumed::<String, i64>::from(topic).written_by(writer)));
     scores.merge(&logs).to("ranks");
     let reader = running_app(chain.app("reader"), &chain.cluster, builder.build().unwrap()).await;
-    let scorer = chain.start_scorer(chain.app("scorer"), StreamsBuilder::exact()).await;
+    // A merge needs each record in the partition of its key.
+    let scorer = start_copier(&chain).await;
     chain.pay(0..10);
     until_waiting_for(&reader, "absent").await;
-    chain.pay(10..30_000);
+    write_timed(&chain.cluster, "payments", (10..30_000).map(|n| ("card", n, 1_000 + n)));
     scorer.until_caught_up(TIMEOUT).await.unwrap();
     tokio::time::sleep(seconds(3)).await;
     assert_holds_few(&reader);
