@@ -48,7 +48,7 @@ pub struct Totals {
     pub pairs: Pairs,
     /// The accepted and rejected deployments of those topologies.
     pub verdicts: Verdicts,
-    /// The number of passing seeds of the mode `exact` with each edit, accepted risk and kind of input.
+    /// The number of passing seeds with each property that their generator reports, such as an accepted risk.
     pub outcomes: BTreeMap<String, u64>,
     /// For each failed seed, `(scenario name, description of the violation)`.
     pub failures: BTreeMap<u64, (String, String)>,
@@ -156,10 +156,12 @@ impl Totals {
     fn add(&mut self, seed: u64) -> bool {
         self.runs += 1;
         if let Some(suite) = operators::Suite::of(seed) {
-            let run = suite
-                .run(seed, false)
-                .inspect(|(_, compared)| self.compared += compared);
-            return self.add_checked(seed, suite.name, "", run.map(|(run, _)| Ok(run)));
+            let run = suite.run(seed, false).map(|(run, compared, outcomes)| {
+                self.compared += compared;
+                merge_counts(&mut self.outcomes, outcomes.into_iter().map(|name| (name, 1)).collect());
+                Ok(run)
+            });
+            return self.add_checked(seed, suite.name, "", run);
         }
         if let Some((mode, combination)) = Mode::of(seed).zip(Combination::of(seed)) {
             let run = combination.run(false).map(|[live, (backlog, compared)]| {

@@ -17,6 +17,7 @@ mod observed;
 pub mod operators;
 pub mod random;
 mod scenarios;
+mod versions;
 mod watch;
 
 pub use batch::{Batch, Totals, run_batch, run_seed};

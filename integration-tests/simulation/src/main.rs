@@ -214,7 +214,7 @@ fn trace(seed: u64, file: Option<&Path>) -> bool {
 fn trace_text(seed: u64) -> (String, bool) {
     if let Some(suite) = Suite::of(seed) {
         return match suite.run(seed, true) {
-            Ok((run, _)) => (run.trace().unwrap_or_default().to_owned(), true),
+            Ok((run, ..)) => (run.trace().unwrap_or_default().to_owned(), true),
             Err(violation) => (format!("{violation}\nFAILED"), false),
         };
     }
@@ -283,10 +283,10 @@ fn run_seeds(options: &Options) -> bool {
         if mode == Mode::Changes {
             println!("{}", tally.verdicts);
         }
-        for (outcome, count) in &tally.outcomes {
-            let percent = 100.0 * *count as f64 / tally.runs as f64;
-            println!("  {count:>10}  {percent:>5.1} %  {outcome}");
-        }
+    }
+    for (outcome, count) in &tally.outcomes {
+        let percent = 100.0 * *count as f64 / tally.runs as f64;
+        println!("  {count:>10}  {percent:>5.1} %  {outcome}");
     }
     verdict(options, &tally)
 }

@@ -1,8 +1,9 @@
 //! Takes a promotion through its phases. It runs on the candidate's instance with the first task. Each transition rests on
 //! committed offsets and is a compare-and-set, so another instance can continue at any point, even beside this one.
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
+    event_times::EventTimes,
     handover::Handover,
     log::Log,
     plan::{Cut, Plan, retimed_source},
@@ -12,10 +13,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::{
-        engine::{RawRecord, following::RawExtractor},
-        topology::paths::Paths,
-    },
+    dsl::topology::paths::Paths,
     error::Result,
     log_throttle,
     runtime::{
@@ -46,7 +44,7 @@ struct Coordinator<'a> {
     new: Progress,
     handover: Handover<'a>,
     paths: Paths,
-    extractors: &'a BTreeMap<Arc<str>, RawExtractor>,
+    event_times: EventTimes<'a>,
     is_prepared: bool,
     /// The offsets that the candidate must reach to count as close.
     targets: BTreeMap<TopicPartition, i64>,
@@ -61,7 +59,7 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         log,
         handover: Handover::new(b, switch),
         paths: b.topology.paths(),
-        extractors: &b.topology.history_plan().journal.extracted_times,
+        event_times: EventTimes::new(&b.topology.history_plan().journal.extracted_times),
         is_prepared: false,
         targets: BTreeMap::new(),
     };
@@ -141,7 +139,7 @@ impl Coordinator<'_> {
                     self.extend_drain(&switch).await?;
                 }
                 drained?;
-                // The old version may have had no record before the pause.
+                // The old version may have fetched no record before the pause.
                 self.compare_event_times(&mut switch).await?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
                 let mut plan = self.plan(&switch);
@@ -179,43 +177,29 @@ impl Coordinator<'_> {
 
     /// Finds before the pause what only the event times of the versions can show.
     async fn check_with_offsets(&mut self, switch: &mut Switch) -> AttemptResult {
+        if !self.is_prepared {
+            self.event_times.compare_recent(&self.log, &self.old).await?;
+        }
         self.compare_event_times(switch).await?;
         switch.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
         Ok(self.plan(switch).require_consent(switch)?)
     }
 
-    /// Notes a source whose last record in the old version gets another event time from the function of the new one.
     async fn compare_event_times(&mut self, switch: &mut Switch) -> AttemptResult {
-        for (partition, old) in self.old.inputs.iter().filter(|(_, old)| old.marks.sampled > 0) {
-            let Some(extract) = self.extractors.get(&partition.topic) else {
-                continue;
-            };
-            let (end, time) = (old.marks.sampled, old.marks.sampled_ms);
-            let own = self.new.inputs.get(partition).map(|own| own.marks);
-            // Its own sample also serves if the topic has deleted the record.
-            let mut own_time = own.filter(|own| own.sampled == end).map(|own| own.sampled_ms);
-            if own_time.is_none() && old.log.contains(&(end - 1)) {
-                let visit = |_, record: RawRecord<'_>| {
-                    if record.offset == end - 1 {
-                        own_time = extract(&record, time);
-                    }
-                };
-                self.log.scan(vec![(partition.clone(), end - 1..end)], visit).await?;
-            }
-            if own_time.is_some_and(|own| own != time) {
-                switch.retimed.get_or_insert_with(|| partition.topic.to_string());
-            }
-        }
+        self.event_times.compare_newest(&self.log, &self.old, &self.new).await?;
+        switch.retimed = switch.retimed.take().or_else(|| self.event_times.retimed.clone());
         Ok(())
+    }
+
+    fn is_retimed(&self, switch: &Switch) -> bool {
+        let [old, new] = [&switch.from, &switch.to].map(|id| self.log.service.versions.get(id));
+        (old.zip(new)).is_some_and(|(old, new)| retimed_source(switch, old, new).is_some())
     }
 
     /// The candidate learns its own time of the records before the seals only when it fetches them. If that is beyond its clock,
     /// the drain is repeated with a later one. The old version stays where it is.
     async fn extend_drain(&mut self, switch: &Switch) -> AttemptResult {
-        let [old, new] = [&switch.from, &switch.to].map(|id| self.log.service.versions.get(id));
-        let is_retimed = old
-            .zip(new)
-            .is_some_and(|(old, new)| retimed_source(switch, old, new).is_some());
+        let is_retimed = self.is_retimed(switch);
         // After the journal of a dead version, the candidate reads the source, whose time would never stop.
         let is_in_journal = |source: &TopicPartition, processed: i64| match &switch.remains {
             Some((_, offsets)) => {
@@ -368,14 +352,14 @@ impl Coordinator<'_> {
                 .unfinished_from(&self.log, &self.new)
                 .await?
                 .filter(|from| *from <= switch.clock);
-        } else if retimed_source(
-            switch,
-            self.log.service.version(&switch.from)?,
-            self.log.service.version(&switch.to)?,
-        )
-        .is_some()
-        {
-            (switch.clock, switch.old_clock) = (own, Some(self.old.clocks().fold(0, i64::max)));
+        }
+        self.compare_event_times(switch).await?;
+        if self.is_retimed(switch) {
+            // The work in doubt reaches as far back from the clock of the new version as it does from that of the old one.
+            let behind_ms = switch.clock - own;
+            switch.in_doubt_from = switch.in_doubt_from.map(|from| (from - behind_ms).max(0));
+            switch.old_clock = switch.force.is_none().then(|| self.old.clocks().fold(0, i64::max));
+            switch.clock = own;
         }
         Ok(())
     }

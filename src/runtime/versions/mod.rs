@@ -7,6 +7,7 @@ mod calls;
 pub(crate) mod command;
 mod comparison;
 mod coordinator;
+mod event_times;
 mod expiry;
 mod handover;
 pub(in crate::runtime) mod log;

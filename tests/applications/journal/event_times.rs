@@ -1,5 +1,8 @@
 //! Versions that take the event time from different places. A value is a time before its Kafka timestamp.
+use std::time::Duration;
+
 use millstream::versions::InDoubt;
+use millstream_core::task::order::version::VersionMarks;
 
 use super::*;
 use crate::support::drain;
@@ -25,31 +28,79 @@ async fn another_function_of_event_time_is_detected_and_makes_no_record_late() {
     promote_to_the_time_in_the_value(timed(false).event_time(|time: &i64| time + 10 * MINUTE)).await;
 }
 
+/// Writes the minute of each window of payments and labels.
+fn counting(source: Consumed<String, i64>, output: &str, max_delay: Duration) -> Topology {
+    exact(|builder| {
+        builder.event_time(EventTime::ordered().max_delay(max_delay));
+        let cards = builder.stream(source).merge(&builder.stream("labels")).group_by_key();
+        let windows = cards.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(1)));
+        let counts = windows.emit(EmitStrategy::OnWindowClose).count_with("counts");
+        let minutes = (counts.to_stream()).map(|w, _| (w.key.clone(), w.window.start % HOUR / MINUTE));
+        minutes.to(output);
+    })
+}
+
+/// The value of a payment is ten minutes before its Kafka timestamp.
+fn pay(site: &Site, start: i64, minutes: impl Iterator<Item = i64>) {
+    site.write(
+        "payments",
+        minutes.map(|n| ("a", start + n * MINUTE, start + (n + 10) * MINUTE)),
+    );
+}
+
 async fn promote_to_the_time_in_the_value(old: Consumed<String, i64>) {
-    let counting = |source: Consumed<String, i64>, output: &str| {
-        exact(|builder| {
-            let cards = builder.stream(source).group_by_key();
-            let windows = cards.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(1)));
-            let counts = windows
-                .emit(EmitStrategy::OnWindowClose)
-                .count_with("counts")
-                .to_stream();
-            counts
-                .map(|w, _| (w.key.clone(), w.window.start % HOUR / MINUTE))
-                .to(output);
-        })
-    };
     let (site, start) = (Site::new(2), ago(5 * HOUR));
-    let paid = |n: i64| ("a", start + n * MINUTE, start + (n + 10) * MINUTE);
-    site.write("payments", (0..5).map(paid));
-    let _old = site.up(site.v(1), counting(old, "decisions")).await;
-    let new = site.up(site.v(2), counting(timed(true), "decisions2")).await;
+    pay(&site, start, 0..5);
+    let _old = site.up(site.v(1), counting(old, "decisions", millis(100))).await;
+    let new = (site.up(site.v(2), counting(timed(true), "decisions2", millis(100)))).await;
     let rejection = site.try_promote(Promotion::of("v2")).await.unwrap_err();
     assert_says(&rejection, "different event times for payments");
     site.try_promote(Promotion::of("v2").accept_doubt()).await.unwrap();
-    site.write("payments", (5..20).chain([50]).map(paid));
+    pay(&site, start, (5..20).chain([50]));
     drain(new).await;
     assert_eq!(site.values("decisions2", "a"), Vec::from_iter(3..20));
+}
+
+#[tokio::test]
+async fn a_forced_promotion_does_not_take_over_the_clock_of_records_that_were_only_fetched() {
+    let (site, start) = (Site::new(1), ago(5 * HOUR));
+    pay(&site, start, 0..5);
+    let later = timed(false).event_time(|time: &i64| time + 10 * MINUTE);
+    // The payments wait for the labels.
+    let old = site
+        .v(1)
+        .start_on(site.cluster.clone(), counting(later, "decisions", hours(1)));
+    let old = old.await.unwrap();
+    let has_fetched = || {
+        let offsets = site.cluster.committed_offsets("v1");
+        (offsets.iter()).any(|own| VersionMarks::of_offset(&own.metadata).clock_ms > start)
+    };
+    site.until("the old version has a clock", has_fetched).await;
+    old.close(CloseOptions::default()).await.unwrap();
+    let new = site
+        .v(2)
+        .start_on(site.cluster.clone(), counting(timed(true), "decisions2", millis(100)));
+    let new = new.await.unwrap();
+    let forced = site.try_promote(Promotion::of("v2").force(InDoubt::Repeat)).await;
+    pay(&site, start, (5..20).chain([50]));
+    drain(new).await;
+    assert_eq!(site.values("decisions2", "a"), Vec::from_iter(0..20));
+    assert_says(&forced.unwrap().caveats[0], "different event times for payments");
+}
+
+#[tokio::test]
+async fn functions_that_differ_for_one_earlier_record_put_windows_in_doubt() {
+    let (site, start) = (Site::new(2), ago(5 * HOUR));
+    let payments = (0..700).map(|n| ("a", start + n, start));
+    site.write("payments", payments);
+    let counting = |source| counting(source, "decisions", millis(100));
+    let _old = site.up(site.v(1), counting(timed(true))).await;
+    let repaired = timed(false).event_time(move |time: &i64| time - i64::from(*time == start + 450));
+    let _new = site.up(site.v(2), counting(repaired)).await;
+    let rejection = site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "different event times for payments");
+    let _same = site.up(site.follower("v3", "v1"), counting(timed(true))).await;
+    site.promote("v3").await;
 }
 
 #[tokio::test]

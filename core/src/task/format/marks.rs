@@ -1,5 +1,6 @@
 //! The numbers that a version commits with each offset. Zero is not stored.
 use super::metadata::OffsetMetadata;
+use crate::dsl::fnv::hash32;
 
 /// How far a source partition has been read through the journal of another version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -12,6 +13,28 @@ pub(crate) struct Cursor {
     pub(crate) written_ms: i64,
     /// The last step for which the input has stopped.
     pub(crate) sealed: i64,
+}
+
+const COUNT_BITS: u32 = 16;
+
+/// A checksum of the event times of some records. Its lowest bits count them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimeChecksum(i64);
+
+impl TimeChecksum {
+    pub fn add(&mut self, offset: i64, time: i64) {
+        let hash = hash32([offset, time].map(i64::to_be_bytes).as_flattened());
+        self.0 = self.0.wrapping_add(i64::from(hash) << COUNT_BITS | 1) & ((1 << (32 + COUNT_BITS)) - 1);
+    }
+
+    /// Whether they cover equally many records, but with different times.
+    pub fn contradicts(self, other: Self) -> bool {
+        self.count() == other.count() && self != other
+    }
+
+    pub(crate) fn count(self) -> i64 {
+        self.0 & ((1 << COUNT_BITS) - 1)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,9 +57,11 @@ pub struct VersionMarks {
     pub(crate) cursor: Cursor,
     /// One more than the source offset since which the version has noted its failures, or zero.
     pub(crate) counted: i64,
-    /// If a function extracts the event time: one more than the offset of the last record, and the time of that record.
-    pub sampled: i64,
-    pub sampled_ms: i64,
+    /// If a function extracts the event time: one more than the offset of the fetched record with the highest, and that time.
+    pub newest: (i64, i64),
+    /// With such a function, the checksum of the records from this offset up to `journaled`.
+    pub checksum_from: i64,
+    pub checksum: TimeChecksum,
 }
 
 impl VersionMarks {
@@ -55,7 +80,7 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 14] {
+    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 16] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
@@ -69,8 +94,10 @@ impl VersionMarks {
             ("#v-time", &mut self.cursor.written_ms),
             ("#v-seal", &mut self.cursor.sealed),
             ("#v-once", &mut self.counted),
-            ("#v-last", &mut self.sampled),
-            ("#v-when", &mut self.sampled_ms),
+            ("#v-last", &mut self.newest.0),
+            ("#v-when", &mut self.newest.1),
+            ("#v-base", &mut self.checksum_from),
+            ("#v-sum", &mut self.checksum.0),
         ]
     }
 }

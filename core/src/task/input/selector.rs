@@ -61,7 +61,10 @@ pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<st
         return Ok(None);
     };
     let timestamp = match graph.extract_timestamp(input.source, &record, input.partition_time) {
-        Ok(timestamp) if input.journal.is_some() => input.check_room(timestamp)?,
+        Ok(timestamp) if input.journal.is_some() => {
+            input.observe_time(record.offset, timestamp, true);
+            input.check_room(timestamp)?
+        }
         Ok(timestamp) => timestamp,
         Err(e) => return Err(at_record(*e, &input.partition, record.offset, task)),
     };

@@ -24,9 +24,8 @@ mod sorted;
 mod versions;
 mod warm_start;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use millstream::testing::{Faults, Run, Simulator};
 
@@ -235,8 +234,6 @@ pub struct Combination {
     follower: Option<(Plan, Results)>,
     /// Why an exact topology cannot be run and compared.
     violation: Option<String>,
-    /// How the versions of its last run have differed, and their verdicts.
-    differences: Mutex<BTreeSet<String>>,
 }
 
 impl Combination {
@@ -310,7 +307,6 @@ impl Combination {
                 results,
                 follower,
                 violation: None,
-                differences: Mutex::default(),
             },
             None => Self::new(seed, plan, results),
         })
@@ -329,7 +325,6 @@ impl Combination {
             results,
             follower: None,
             violation,
-            differences: Mutex::default(),
         }
     }
 
@@ -340,7 +335,6 @@ impl Combination {
             outcomes.extend(partitions::exemption(&self.plan));
         }
         outcomes.extend(sorted::properties(&self.plan));
-        outcomes.extend(self.differences.lock().unwrap_or_else(PoisonError::into_inner).clone());
         outcomes
             .into_iter()
             .filter(|_| self.plan.is_only_exact())
@@ -371,8 +365,8 @@ impl Combination {
             Some((plan, results)) if self.plan.sorting.is_none() => versions::run(
                 self.seed,
                 [(&self.plan, &self.results), (plan, results)],
-                (adjust, keeps_trace),
-                &mut self.differences.lock().unwrap_or_else(PoisonError::into_inner),
+                adjust,
+                keeps_trace,
             ),
             _ => self.run_cases(adjust, keeps_trace),
         }

@@ -3,6 +3,7 @@
 mod asynchronous;
 mod chains;
 mod connectors;
+mod promotions;
 mod requests;
 mod rolling;
 mod service;
@@ -30,6 +31,7 @@ pub const SUITES: &[Suite] = &[
     connectors::SUITE,
     service::SUITE,
     chains::SUITE,
+    promotions::SUITE,
 ];
 
 pub(super) const REQUIRED_EVENTS: [&str; 4] = [
@@ -63,6 +65,8 @@ struct Case {
     simulator: Simulator,
     script: Option<Script>,
     check: Check,
+    /// Names what a run has covered, for the report of a batch.
+    outcomes: Box<dyn Fn(&Run) -> Vec<String>>,
 }
 
 impl Case {
@@ -71,6 +75,7 @@ impl Case {
             simulator,
             script: None,
             check: Box::new(check),
+            outcomes: Box::new(|_| Vec::new()),
         }
     }
 }
@@ -155,15 +160,16 @@ impl Suite {
         FIRST_SEED + CLASSIC_SEEDS * SUITES.iter().take_while(|suite| suite.name != self.name).count() as u64
     }
 
-    /// Runs a seed. Also returns the number of results compared with the model.
+    /// Runs a seed. Also returns the number of results compared with the model, and what the run has covered.
     ///
     /// # Errors
     /// Returns a description of the violation. With `keeps_trace`, the simulator's trace precedes it.
-    pub fn run(&self, seed: u64, keeps_trace: bool) -> Result<(Run, u64), String> {
+    pub fn run(&self, seed: u64, keeps_trace: bool) -> Result<(Run, u64, Vec<String>), String> {
         let Case {
             simulator,
             script,
             check,
+            outcomes,
         } = (self.case)(&mut Setup::new(seed))?;
         let run = match script {
             Some(script) => simulator.script(seed, keeps_trace, script),
@@ -173,7 +179,8 @@ impl Suite {
         let run = run.map_err(|failure| format!("{}{failure}", failure.trace().unwrap_or_default()))?;
         let compared = check(&run)
             .map_err(|difference| format!("{}seed {seed}: {difference}", run.trace().unwrap_or_default()))?;
-        Ok((run, compared))
+        let outcomes = outcomes(&run);
+        Ok((run, compared, outcomes))
     }
 
     /// Runs `seeds` with each injected bug of the suite, and prints a line per bug. Returns whether all were detected.

@@ -143,16 +143,17 @@ impl Input {
                 self.position.get_or_insert(records.get(0).offset);
                 let last = records.get(records.len() - 1);
                 // An extractor error is reported later, when the record is processed.
-                let time = source.observe_timestamp_ahead(
-                    graph
-                        .extract_timestamp(self.source, &last, self.partition_time)
-                        .unwrap_or(-1),
-                );
-                if source.scan != Scan::Off {
+                let timestamp = (graph.extract_timestamp(self.source, &last, self.partition_time)).unwrap_or(-1);
+                let (time, is_scanning) = (source.observe_timestamp_ahead(timestamp), source.scan != Scan::Off);
+                if is_scanning {
                     (source.scan, source.scanned_to, self.end) = (Scan::Ahead, time, None);
+                } else {
+                    source.buffered_to = source.buffered_to.max(time);
+                }
+                self.observe_time(last.offset, timestamp, false);
+                if is_scanning {
                     return Ok(());
                 }
-                source.buffered_to = source.buffered_to.max(time);
             }
             _ => {}
         }

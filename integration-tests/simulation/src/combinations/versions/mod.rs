@@ -1,6 +1,4 @@
 //! Runs two plans as versions of one service. The model runs each over all input, and takes only the cuts from the promotions.
-mod delays;
-mod expected;
 mod service;
 
 use std::collections::BTreeSet;
@@ -9,18 +7,14 @@ use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 use millstream::versions::InDoubt;
 
-use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, in_group, pick};
-use super::case::{Adjust, Arrival, NOW_MS, with_topics};
+use super::super::scenarios::{SeedRng, commits_when_idle, pick};
+use super::super::versions::{FOLLOWER, INPUT_MS, ORIGIN, called, simulator};
+use super::case::{Adjust, Arrival, with_topics};
 use super::compare::{difference, expected, found, sequences};
 use super::exact::{edit_until_accepted, producers};
 use super::model::{self, Results};
-use super::plan::{APPLICATION, Defined, OUTPUT, Op, Plan};
+use super::plan::{Defined, OUTPUT, Op, Plan};
 use super::{build, draw, sorted};
-
-const FOLLOWER: &str = "next";
-const ORIGIN: i64 = NOW_MS - 7_200_000;
-/// The time over which the input is written, apart from the waits between promotions.
-const INPUT_MS: u64 = 6_000;
 
 type Both<'a> = [(&'a Plan, &'a Results); 2];
 
@@ -47,53 +41,13 @@ pub(super) fn plans(draw: &mut SeedRng, draw_first: impl Fn(&mut SeedRng) -> Pla
     }
 }
 
-/// Passes each value through an async call.
-fn called(values: &KStream<i64, i64>) -> KStream<i64, i64> {
-    values.map_values_async(
-        |call| std::future::ready(Ok::<_, BoxError>(call.value)),
-        Async::named("call"),
-    )
-}
-
-/// Returns the simulator of the first version.
-fn simulator(seed: u64, draw: &mut SeedRng, topology: Topology) -> Simulator {
-    let config = StreamsConfig::new(APPLICATION)
-        .journal(days(1))
-        .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
-        .commit_when_idle(commits_when_idle(seed))
-        .rebalance_timeout(REBALANCE_TIMEOUT)
-        .repartition_purge_interval(seconds(1))
-        .stream_threads(pick(draw, &[1, 1, 1, 2]))
-        .buffered_records_per_partition(pick(draw, &[2, 20, 1_000]));
-    let (instances, standbys) = pick(draw, &[(2, 0), (2, 0), (2, 0), (3, 0), (4, 0), (4, 1)]);
-    let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
-    let config = in_group(config, protocol, standbys).group_protocol(protocol);
-    Simulator::new(config, topology)
-        .vary_order_limits()
-        .instances(instances)
-        .standbys(standbys)
-        .lasting(millis(INPUT_MS))
-}
-
-/// Adds how the versions have differed to `outcomes`, with their verdicts.
-pub(super) fn run(
-    seed: u64,
-    both: Both<'_>,
-    (adjust, keeps_trace): (Adjust<'_>, bool),
-    outcomes: &mut BTreeSet<String>,
-) -> Result<[(Run, u64); 2], String> {
+/// Runs the two plans, and then a service.
+pub(super) fn run(seed: u64, both: Both<'_>, adjust: Adjust<'_>, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
     let (topologies, mut draw) = run_topologies(seed, both, adjust, keeps_trace)?;
     let service = service::Service::draw(&mut draw);
     let simulator = adjust(service.simulator(seed, &mut draw)?);
     let check = |run: &Run| service.check(run);
-    let mut second = run_checked(&format!("{service:?}"), &simulator, (seed, keeps_trace), &check)?;
-    let delays = delays::Delays::draw(&mut draw);
-    let (simulator, check) = (adjust(delays.simulator(seed, &mut draw)?), |run: &Run| {
-        delays.check(run)
-    });
-    let (run, compared) = run_checked(&format!("{delays:?}"), &simulator, (seed, keeps_trace), &check)?;
-    second.1 += compared;
-    outcomes.extend(delays.outcomes(&run));
+    let second = run_checked(&format!("{service:?}"), &simulator, (seed, keeps_trace), &check)?;
     Ok([topologies, second])
 }
 
@@ -128,7 +82,7 @@ pub(super) fn run_topologies(
         both,
     );
     let mut simulator = with_topics(
-        simulator(seed, &mut draw, build::topology(first, ORIGIN)?),
+        simulator(commits_when_idle(seed), &mut draw, build::topology(first, ORIGIN)?),
         first,
         std::slice::from_ref(first),
         ORIGIN,

@@ -81,7 +81,7 @@ impl Service {
     }
 
     pub(super) fn simulator(&self, seed: u64, draw: &mut SeedRng) -> Result<Simulator, String> {
-        let mut simulator = super::simulator(seed, draw, self.topology(0)?)
+        let mut simulator = super::simulator(super::commits_when_idle(seed), draw, self.topology(0)?)
             .topic("payments", 2)
             .topic("verdicts", 2)
             .topic("decisions", 1)

@@ -1,18 +1,18 @@
-//! What a user expects of the versions in `delays.rs`, without knowing where a promotion has cut an output. Unless a plan has a
+//! What a user expects of the versions in `mod.rs`, without knowing where a promotion has cut an output. Unless a plan has a
 //! finding for the output, each result that both programs have is there once, and any other at most once.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
-use millstream::testing::Run;
+use millstream::testing::{Run, SeenRecord};
 use millstream::versions::InDoubt;
 use millstream::versions::internal::Verdict;
 
-use super::super::compare::found;
-use super::ORIGIN;
-use super::delays::{
+use super::super::decode_number;
+use super::{
     CARDS, CLOSING_CARD, CORRECTION, Corrects, Delays, ERASED_CARD, EXPIRY_MS, Emit, Join, NONE, Program,
     REPLACED_CARD, WINDOW_MS,
 };
+use crate::versions::ORIGIN;
 
 /// A card and a value.
 type Results = Vec<(i64, i64)>;
@@ -34,9 +34,11 @@ pub(super) fn verdict(run: &Run, output: &str) -> &'static str {
 
 /// Returns the records of a topic in their order. An expiry gets the time of its row, as a negative value.
 fn written(run: &Run, topic: &str) -> Results {
-    let records = found(run, topic, ORIGIN)
-        .into_iter()
-        .filter(|(card, ..)| *card != CLOSING_CARD);
+    let decode = |record: &SeenRecord| {
+        let [card, value] = [&record.key, &record.value].map(|bytes| decode_number(bytes.as_deref()));
+        (card, value, record.timestamp - ORIGIN)
+    };
+    let records = (run.records(topic).iter().map(decode)).filter(|(card, ..)| *card != CLOSING_CARD);
     Vec::from_iter(records.map(|(card, value, time)| match topic == "recent" && value < 0 {
         true => (card, -(time + value + EXPIRY_MS)),
         false => (card, value),
@@ -185,9 +187,10 @@ impl Delays {
     fn must_be_exact(&self, output: &str, is_forced: bool) -> bool {
         let [a, b] = self.programs;
         let is_symmetric = |program: Program| program.join != Join::Outer || program.join_ms[0] == program.join_ms[1];
-        let has_all = a.shift_ms == b.shift_ms && !self.journals_expire();
+        let has_same_times = a.shift_ms == b.shift_ms && !b.repairs_times;
+        let has_all = has_same_times && !self.journals_expire();
         match output {
-            "called" => a.shift_ms == b.shift_ms || !is_forced,
+            "called" => has_same_times || !is_forced,
             "paired" => has_all && is_symmetric(a) && is_symmetric(b),
             "windows" | "priced" | "recent" | "totals" => has_all,
             _ => false,

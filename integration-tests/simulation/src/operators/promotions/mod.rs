@@ -1,91 +1,115 @@
 //! Two versions that differ in their delays, event times, partition counts, sources and corrections, on topics that expire.
 //! `expected.rs` checks their results.
+mod expected;
+
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 use millstream::versions::{Correction, InDoubt};
 
-use super::super::super::scenarios::{SeedRng, pick};
-use super::super::plan::APPLICATION;
-use super::{INPUT_MS, ORIGIN};
+use super::{Case, Setup, Suite};
+use crate::scenarios::{SeedRng, pick};
+use crate::versions::{APPLICATION, FOLLOWER, INPUT_MS, ORIGIN, called, simulator};
+
+pub(super) const SUITE: Suite = Suite {
+    name: "promotions",
+    case,
+    mutants: &[],
+};
 
 const PAYMENTS: i64 = 60;
 /// The event time between two payments, and the size or gap of the windows.
 const STEP_MS: i64 = 100;
-pub(super) const WINDOW_MS: i64 = 400;
+const WINDOW_MS: i64 = 400;
 /// The cards below this are ordinary. The others reach no window, timer or TTL, and match no refund.
-pub(super) const CARDS: i64 = 5;
+const CARDS: i64 = 5;
 /// The cards of the first two payments, which a correction can change and drop.
-pub(super) const REPLACED_CARD: i64 = 5;
-pub(super) const ERASED_CARD: i64 = 6;
+const REPLACED_CARD: i64 = 5;
+const ERASED_CARD: i64 = 6;
 /// The card of the payments that arrive out of order.
 const LATE_CARD: i64 = 7;
 /// The key of the last record, which makes all results due.
-pub(super) const CLOSING_CARD: i64 = 9;
+const CLOSING_CARD: i64 = 9;
 /// A correction adds this to the number of a payment.
-pub(super) const CORRECTION: i64 = 1_000;
+const CORRECTION: i64 = 1_000;
 /// Stands for the missing side of a join.
-pub(super) const NONE: i64 = 99;
+const NONE: i64 = 99;
 /// Makes the value of an expiry negative, whatever the shift.
-pub(super) const EXPIRY_MS: i64 = 10_000;
+const EXPIRY_MS: i64 = 10_000;
 const SOURCES: [&str; 2] = ["payments", "refunds"];
 const OUTPUTS: [&str; 7] = ["priced", "called", "windows", "reminders", "paired", "recent", "totals"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Emit {
+enum Emit {
     OnClose,
     Suppressed,
     Updates,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Join {
+enum Join {
     Inner,
     Left,
     Outer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Corrects {
+enum Corrects {
     Nothing,
     ByKey,
     ById,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Program {
+struct Program {
     window_grace_ms: u64,
-    pub(super) emit: Emit,
+    emit: Emit,
     price_grace_ms: u64,
-    pub(super) join: Join,
+    join: Join,
     /// How much earlier and how much later a refund may be, and the grace period.
-    pub(super) join_ms: [u64; 3],
-    pub(super) ttl_ms: i64,
+    join_ms: [u64; 3],
+    ttl_ms: i64,
     timer_ms: u64,
     /// Of a repartition topic after the source.
     partitions: Option<i32>,
     has_labels: bool,
-    pub(super) factor: i64,
+    factor: i64,
     /// If the event time comes from the value, its distance from the Kafka timestamp.
-    pub(super) shift_ms: Option<i64>,
-    pub(super) corrects: Corrects,
+    shift_ms: Option<i64>,
+    /// Whether that function gives the payments that arrive out of order the time of their arrival instead.
+    repairs_times: bool,
+    corrects: Corrects,
 }
 
 /// The card and the time after `ORIGIN` of each record. Its value is its index.
-pub(super) type Records = Vec<(i64, i64)>;
+type Records = Vec<(i64, i64)>;
 
 #[derive(Debug)]
-pub(super) struct Delays {
-    pub(super) programs: [Program; 2],
-    pub(super) has_sessions: bool,
-    pub(super) payments: Records,
-    pub(super) refunds: Records,
+struct Delays {
+    programs: [Program; 2],
+    has_sessions: bool,
+    payments: Records,
+    refunds: Records,
     force: Option<InDoubt>,
     expiring: Vec<String>,
     /// The payments that a `for_each` has got.
-    pub(super) notified: Arc<Mutex<BTreeSet<i64>>>,
+    notified: Arc<Mutex<BTreeSet<i64>>>,
+}
+
+fn case(setup: &mut Setup) -> Result<Case, String> {
+    let delays = Rc::new(Delays::draw(&mut setup.draw));
+    let (simulator, checked) = (delays.simulator(setup)?, delays.clone());
+    let check = move |run: &Run| {
+        let switches = Vec::from_iter(run.switches().iter().map(|s| (s.clock, s.force, s.in_doubt_from)));
+        (checked.check(run)).map_err(|text| format!("{checked:?}: {text}, after {switches:?}"))
+    };
+    Ok(Case {
+        outcomes: Box::new(move |run| delays.outcomes(run)),
+        ..Case::new(simulator, check)
+    })
 }
 
 impl Program {
@@ -109,6 +133,7 @@ impl Program {
             has_labels: draw.next_below(3) == 0,
             factor: pick(draw, &[1, 7]),
             shift_ms: pick(draw, &[None, Some(0)]),
+            repairs_times: false,
             corrects: Corrects::Nothing,
         }
     }
@@ -120,6 +145,7 @@ impl Program {
             // The simulator expects the clock to end at the highest Kafka timestamp.
             Some(shift_ms) => source.event_time(move |n| match records[(n % CORRECTION) as usize] {
                 (CLOSING_CARD, time) => ORIGIN + time,
+                (LATE_CARD, _) if self.repairs_times => ORIGIN + n * STEP_MS + shift_ms,
                 (_, time) => ORIGIN + time + shift_ms,
             }),
         }
@@ -187,12 +213,13 @@ impl Program {
 }
 
 impl Delays {
-    pub(super) fn draw(draw: &mut SeedRng) -> Self {
+    fn draw(draw: &mut SeedRng) -> Self {
         let join = pick(draw, &[Join::Inner, Join::Left, Join::Left, Join::Outer]);
         let first = Program::draw(draw, join);
         let same = first.shift_ms;
         let second = Program {
             shift_ms: pick(draw, &[same, same, same, same, same, Some(-4_000), Some(4_000)]),
+            repairs_times: same.is_some() && draw.next_below(4) == 0,
             corrects: pick(
                 draw,
                 &[Corrects::Nothing, Corrects::Nothing, Corrects::ByKey, Corrects::ById],
@@ -243,7 +270,7 @@ impl Delays {
         if let Some(partitions) = program.partitions {
             payments = payments.repartition_with(Repartitioned::default().partitions(partitions));
         }
-        super::called(&payments).to("called");
+        called(&payments).to("called");
         let notified = self.notified.clone();
         payments.for_each(move |_, n| _ = notified.lock().unwrap_or_else(PoisonError::into_inner).insert(*n));
         let payments = payments.filter(|card, _| *card < CARDS);
@@ -265,8 +292,12 @@ impl Delays {
         builder.build().map_err(|error| error.to_string())
     }
 
-    pub(super) fn simulator(&self, seed: u64, draw: &mut SeedRng) -> Result<Simulator, String> {
-        let mut simulator = super::simulator(seed, draw, self.topology(self.programs[0])?);
+    fn simulator(&self, setup: &mut Setup) -> Result<Simulator, String> {
+        let mut simulator = simulator(
+            setup.commits_when_idle,
+            &mut setup.draw,
+            self.topology(self.programs[0])?,
+        );
         for topic in SOURCES
             .into_iter()
             .chain(OUTPUTS)
@@ -283,17 +314,17 @@ impl Delays {
                     .written_at(written);
             }
         }
-        let follower = (super::FOLLOWER, self.topology(self.programs[1])?);
+        let follower = (FOLLOWER, self.topology(self.programs[1])?);
         let simulator = simulator.expiring(self.expiring.clone());
         Ok(simulator.with_follower(follower, self.force, vec!["totals".to_owned()]))
     }
 
-    pub(super) fn journals_expire(&self) -> bool {
+    fn journals_expire(&self) -> bool {
         self.expiring.iter().any(|topic| topic.starts_with(APPLICATION))
     }
 
     /// Names each difference between the versions, with the worst verdict for the output that it affects.
-    pub(super) fn outcomes(&self, run: &Run) -> Vec<String> {
+    fn outcomes(&self, run: &Run) -> Vec<String> {
         let [a, b] = self.programs;
         let expires = |topic: &str| self.expiring.iter().any(|name| name == topic);
         let join = format!("window of the {:?} join", a.join).to_lowercase();
@@ -332,6 +363,7 @@ impl Delays {
                 "event time, for an output without a clock",
                 "called",
             ),
+            (b.repairs_times, "event times of a few records", "priced"),
             (a.partitions != b.partitions, "partitions", "called"),
             (a.has_labels != b.has_labels, "sources", "called"),
             (b.corrects == Corrects::ByKey, "correct", "totals"),
@@ -348,6 +380,6 @@ impl Delays {
             .into_iter()
             .chain(expiries)
             .filter(|(is_drawn, ..)| *is_drawn);
-        Vec::from_iter(drawn.map(|(_, what, output)| format!("{what}: {}", super::expected::verdict(run, output))))
+        Vec::from_iter(drawn.map(|(_, what, output)| format!("{what}: {}", expected::verdict(run, output))))
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Entry, EntryKind, TRAILER, VersionMarks, counted::Counted, following::Buffered};
+use super::{Entry, EntryKind, TRAILER, VersionMarks, counted::Counted, following::Buffered, times::EventTimes};
 use crate::{
     cluster::{self, ErrorClass, ProducerRecord, TopicPartition},
     dsl::engine::{
@@ -42,8 +42,8 @@ pub(in crate::task::input) struct Journal {
     /// The stamp of the first record that was read from the source after the journal of a dead version.
     pub(super) left_over_ms: Option<i64>,
     pub(in crate::task::input::order) counted: Counted,
-    /// See [`VersionMarks::sampled`].
-    pub(super) sample: Option<(i64, i64)>,
+    /// Set if a function extracts the event time.
+    pub(super) times: Option<EventTimes>,
     pub(super) role_since: i64,
     pub(super) epoch: i64,
     pub(super) cursor: Cursor,
@@ -136,7 +136,7 @@ impl Journal {
             last_entry: None,
             left_over_ms: Some(opened.unwritten_ms).filter(|ms| *ms > 0 && opened.cursor.next == i64::MAX),
             counted: Counted::open(input),
-            sample: extracts_time.then_some((opened.sampled, opened.sampled_ms)),
+            times: extracts_time.then(|| EventTimes::open(&opened)),
             role_since: 0,
             epoch: opened.epoch,
             cursor: opened.cursor,
@@ -187,10 +187,10 @@ impl Journal {
         input.feed == Feed::History || matches!(entry, Some((EntryKind::History, _)))
     }
 
-    /// Notes the event time of the head record, so that a promotion can tell whether another version gives it the same.
-    fn take_sample(&mut self, input: &Input, offset: i64, timestamp: i64) {
-        if self.sample.is_some() && timestamp >= 0 && !self.is_at_history(input) {
-            self.sample = Some((offset + 1, timestamp));
+    fn pass_time(&mut self, input: &Input, offset: i64, timestamp: i64) {
+        let is_at_history = self.is_at_history(input);
+        if let Some(times) = self.times.as_mut().filter(|_| !is_at_history) {
+            times.pass(offset, timestamp);
         }
     }
 
@@ -251,6 +251,19 @@ impl Input {
         head.is_some_and(|(kind, _)| kind == EntryKind::History)
     }
 
+    /// Notes the event time of a fetched record, unless it is too far ahead to advance a clock. Only the head record of a
+    /// follower is known not to come from a history.
+    pub(in crate::task::input) fn observe_time(&mut self, offset: i64, time: i64, is_head: bool) {
+        let is_history = self.feed == Feed::History || self.has_history_head() || (!is_head && self.follows_journal());
+        if let (Some(journal), InputOrder::Source(source)) = (&mut self.journal, &self.order)
+            && let Some(times) = &mut journal.times
+            && !is_history
+            && source.is_plausible(time, source.max_fetched_ms)
+        {
+            times.observe(offset, time);
+        }
+    }
+
     /// Returns the timestamp of the head record, or else `NO_ROOM`. A record that a follower could not read must not be
     /// processed. One from a journal has been, so failing to copy it stops the task instead.
     #[inline(never)]
@@ -296,7 +309,7 @@ impl Input {
             return Ok(());
         };
         let logged = log_head(self, &mut journal, (admission, None), None);
-        journal.take_sample(self, offset, timestamp);
+        journal.pass_time(self, offset, timestamp);
         pass_logged(self, &mut journal, (offset, -1), timestamp);
         self.journal = Some(journal);
         self.prepare_head();
@@ -371,7 +384,7 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     };
     log_head(input, journal, (admitted.admission, admitted.first_attempt_ms), clock)?;
     let (stamp, _) = graph.context().collector().stamp(false);
-    journal.take_sample(input, offset, timestamp);
+    journal.pass_time(input, offset, timestamp);
     pass_logged(input, journal, (offset, timestamp), stamp.time());
     Ok(true)
 }

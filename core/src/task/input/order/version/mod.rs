@@ -6,6 +6,7 @@
 mod counted;
 mod following;
 mod journal;
+mod times;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +19,7 @@ pub use crate::task::format::{
         DISTANCE, Entry, EntryKind, OUTPUT_PARTITION, TRAILER, Withheld, journal_topic, results_topic, rows_topic,
         versions_topic,
     },
-    marks::VersionMarks,
+    marks::{TimeChecksum, VersionMarks},
 };
 use crate::{
     cluster::TopicPartition,
@@ -291,7 +292,7 @@ impl TaskOrder {
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
             marks.counted = journal.counted.from.map_or(0, |offset| offset + 1);
-            (marks.sampled, marks.sampled_ms) = journal.sample.unwrap_or_default();
+            journal.times.iter().for_each(|times| times.write_to(&mut marks));
             if input.feed.is_waiting() {
                 marks.journaled = -1;
             }
