@@ -42,9 +42,10 @@ impl Default for Settings {
 
 impl Settings {
     /// With only one partition, a long wait delays no other fetch. Its records are small, and results wait for each.
+    /// The wait exceeds the interval of an idle instance's reports, so each of those costs one fetch.
     pub(crate) fn for_listener(&self) -> Self {
         Self {
-            wait_ms: 2_500,
+            wait_ms: 5_500,
             min_bytes: 1,
             ..self.clone()
         }

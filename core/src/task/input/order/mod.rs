@@ -34,6 +34,7 @@ pub(super) use input::InputOrder;
 pub use promises::OrderProgress;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use reports::{MarkerTargets, Promise, ReportedPromises, SendLimit};
+pub use source::MAX_AHEAD_MS;
 pub(super) use source::Source;
 
 pub use crate::task::{

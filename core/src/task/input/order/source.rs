@@ -18,7 +18,7 @@ use crate::{
 
 /// A timestamp is ignored for ordering if it is more than this far ahead of both the wall clock and the partition time.
 /// Stamps never decrease, so one wrong timestamp would otherwise move all later stamps into the future.
-const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
+pub const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for a partition's first timestamp. It ignores the wall clock, because tests often use an unrelated clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
 const YEAR_2001_MS: i64 = 978_307_200_000;

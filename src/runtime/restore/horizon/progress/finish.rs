@@ -26,10 +26,8 @@ use crate::{
         io::wake::{Park, ThreadWaker},
         topics::{self, Topic},
     },
+    task::order::MAX_AHEAD_MS,
 };
-
-/// A timestamp that is further ahead of the wall clock advances no clock, as in an ordered source.
-const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Says that an application has written all results of its input.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -126,10 +124,8 @@ impl Chain {
 
     /// Returns the time of each output. A topic without a lane has no part in the clock, and counts only for its own outputs.
     fn outputs(&self, admin: &mut dyn Admin, times: &InputTimes) -> Result<BTreeMap<u64, i64>> {
-        let (plans, mut cluster_id) = (self.topology.output_plans(), None);
-        let names = Vec::from_iter(plans.keys().flatten().map(ToString::to_string));
-        let keys = report::keys(admin, &mut cluster_id, &names)?;
-        let dynamic = (plans.contains_key(&None)).then(|| report::dynamic_key(cluster_id.as_deref()));
+        let plans = self.topology.output_plans();
+        let keys = report::output_keys(admin, &mut None, &plans)?;
         let time_of = |plan: &OutputPlan| {
             let parts = (self.topology.subtopologies().iter()).filter(|part| plan.subtopologies.contains(&part.id));
             let unordered = (parts.flat_map(|part| &part.sources))
@@ -140,11 +136,7 @@ impl Chain {
                 .filter(|time| time.saturating_sub(times.wall_ms) <= MAX_AHEAD_MS)
                 .fold(times.clock_ms, i64::max)
         };
-        Ok(dynamic
-            .into_iter()
-            .chain(keys)
-            .zip(plans.values().map(time_of))
-            .collect())
+        Ok(keys.into_iter().zip(plans.values().map(time_of)).collect())
     }
 
     /// Writes the report, which the instance then repeats. It creates the progress topic, because the next application may

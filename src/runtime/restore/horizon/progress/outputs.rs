@@ -43,14 +43,8 @@ impl Outputs {
             return;
         }
         self.look_up_at = now + REFRESH_INTERVAL;
-        let names = Vec::from_iter(self.plans.keys().flatten().map(ToString::to_string));
-        let keys = match names.is_empty() {
-            true => Ok(Vec::new()),
-            false => report::keys(admin, cluster_id, &names),
-        };
-        let dynamic = (self.plans.contains_key(&None)).then(|| report::dynamic_key(cluster_id.as_deref()));
-        match keys {
-            Ok(keys) => self.keys = dynamic.into_iter().chain(keys).collect(),
+        match report::output_keys(admin, cluster_id, &self.plans) {
+            Ok(keys) => self.keys = keys,
             Err(error) => tracing::debug!(%error, "could not look up the output topics"),
         }
     }

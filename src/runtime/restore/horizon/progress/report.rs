@@ -1,13 +1,13 @@
 //! The record format of the progress topic. Each report is complete, so a reader needs only an instance's last one.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use super::{super::REQUEST_TIMEOUT, finish::Finished};
 use crate::{
     cluster::{Admin, Result, TopicId},
-    dsl::{engine::Stamp, fnv::hash64},
+    dsl::{engine::Stamp, fnv::hash64, topology::OutputPlan},
     task::order::Promise,
 };
 
@@ -53,6 +53,21 @@ pub(super) fn keys(admin: &mut dyn Admin, cluster_id: &mut Option<String>, topic
     let key =
         |(name, id): (&String, Option<TopicId>)| hash64(&format!("{cluster} {name} {}", id.map_or(0, TopicId::bits)));
     Ok(topics.iter().zip(ids).map(key).collect())
+}
+
+/// Returns the key of each output, in the order of the plans. `None` stands for the topics that are chosen per record.
+pub(super) fn output_keys(
+    admin: &mut dyn Admin,
+    cluster_id: &mut Option<String>,
+    plans: &BTreeMap<Option<Arc<str>>, OutputPlan>,
+) -> Result<Vec<u64>> {
+    let names = Vec::from_iter(plans.keys().flatten().map(ToString::to_string));
+    let keys = match names.is_empty() {
+        true => Vec::new(),
+        false => keys(admin, cluster_id, &names)?,
+    };
+    let dynamic = (plans.contains_key(&None)).then(|| dynamic_key(cluster_id.as_deref()));
+    Ok(dynamic.into_iter().chain(keys).collect())
 }
 
 /// Returns the key of the output topics that are chosen per record, once [`keys`] has found the cluster ID.
