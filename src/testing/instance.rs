@@ -369,6 +369,12 @@ impl Instance {
         self.zombie_from_us = u64::MAX;
     }
 
+    /// Prepares the instance for another application, whose state no fault may bring back.
+    pub(super) fn erase_with_backup(&mut self) {
+        self.disk.erase();
+        self.old_disk = None;
+    }
+
     fn go_down(&mut self) {
         self.earlier_metrics.extend(self.current_metrics());
         self.lifecycle = Lifecycle::Down;

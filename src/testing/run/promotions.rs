@@ -85,7 +85,7 @@ impl Simulation<'_> {
                 .filter(|i| i.config.application_id != observer.service.live)
             {
                 instance.kill(now);
-                instance.disk.erase();
+                instance.erase_with_backup();
                 (instance.config, instance.topology) = (live.config.clone(), live.topology.clone());
             }
         }
@@ -108,7 +108,7 @@ impl Simulation<'_> {
         for instance in self.instances.iter_mut().skip(1).step_by(2) {
             if starts_late {
                 instance.kill(now);
-                instance.disk.erase();
+                instance.erase_with_backup();
             }
             (instance.config, instance.topology) = (versions[1].config.clone(), versions[1].topology.clone());
         }
