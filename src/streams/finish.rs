@@ -64,7 +64,11 @@ impl KafkaStreams {
             finishing.0.set_finishing(true);
             // The clock of a single topology would also include the records that the writers have dropped.
             let writers_ms = writers.time_ms();
-            (writers_ms.iter()).for_each(|time| chain.horizon.observe_time(*time, running.clock.now().wall_ms));
+            // Tasks close no window before their clock has passed the results that an earlier version has written.
+            let written_ms = running.role.as_ref().and_then(|role| role.instruction().last_written());
+            if let Some(time) = writers_ms.max(written_ms.map(|time| time.saturating_add(1))) {
+                chain.horizon.observe_time(time, running.clock.now().wall_ms);
+            }
             let is_followed = chain.can_be_followed() && !running.role.iter().any(|role| role.is_follower());
             let (mut before, mut finished) = (None, None);
             loop {

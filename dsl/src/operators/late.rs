@@ -63,6 +63,7 @@ pub(crate) fn connect_late(builder: &mut Builder, operator: GraphId, late: Graph
     }
     builder.unlink(Builder::ROOT, late);
     builder.link(operator, late);
+    builder.history.journal.late_streams.insert(name.clone());
     builder.source_aliases.insert(name, sources.iter().cloned().collect());
 }
 

@@ -120,6 +120,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             (Some(_), description) => SinkTarget::Dynamic(description.into()),
         };
         let operator = Operator::output(&target, produced.takes_history);
+        let partitioned = produced.partitioner.as_ref().map(|_| produced.topic.clone());
+        builder.history.journal.partitioned_outputs.extend(partitioned);
         let key = if is_relayed && self.has_computed_keys {
             CheckedSerde::for_computed_keys(key)
         } else {

@@ -12,7 +12,7 @@ use crate::{
     table::{faults, output::WindowPlan},
     topology::paths::Shape,
     topology::{Declared, operator::Span},
-    window::{Emission, SharedWindows, Window},
+    window::{Alignment, Emission, SharedWindows, Window},
 };
 
 use super::{
@@ -49,10 +49,10 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
         false => Span::UnlimitedWindows,
     };
     let grace_ms = if windows.closes() { windows.grace_ms() } else { i64::MAX };
-    let shape = if windows.tumbles() {
-        Shape::Tumbling
-    } else {
-        Shape::Other
+    let shape = match windows.alignment() {
+        Alignment::Calendar { .. } => Shape::Calendar(windows.first_start(1_700_000_000_000)),
+        _ if windows.tumbles() => Shape::Tumbling,
+        _ => Shape::Other,
     };
     (
         declare(&plan.store, span, grace_ms, emission, shape),

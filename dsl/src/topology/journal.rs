@@ -24,6 +24,10 @@ pub struct JournalSources {
     pub request_stores: Vec<[Arc<str>; 2]>,
     /// The operators whose input a follower keeps instead of making their calls.
     pub repeats: BTreeMap<Arc<str>, Repeat>,
+    /// The first nodes of the streams of late records.
+    pub late_streams: BTreeSet<Arc<str>>,
+    /// The outputs with a custom partitioner.
+    pub partitioned_outputs: BTreeSet<Arc<str>>,
 }
 
 impl std::fmt::Debug for JournalSources {

@@ -1,7 +1,10 @@
 //! Describes the paths from the sources to each output: what its results depend on, and what delays them. A promotion compares
 //! these descriptions of two versions. They are stored as JSON.
 #![allow(missing_docs, reason = "exported only for the runtime")]
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use millstream_state::StoreKind;
 use serde::{Deserialize, Serialize};
@@ -40,6 +43,8 @@ pub struct OutputPaths {
     pub sources: BTreeMap<String, Needs>,
     /// Sorted.
     pub holds: Vec<Hold>,
+    /// The same by the name of their store or operator, if there are several.
+    pub named_holds: BTreeMap<String, Hold>,
     /// Whether there is one hold, which emits each result of the output when that is due.
     pub has_one_due_time: bool,
     /// If so, and if no repartition topic follows it, the store of that hold. Its results then reach the output with their distance.
@@ -55,6 +60,23 @@ pub struct OutputPaths {
     /// Whether an operator upstream acts on event time.
     pub has_clock: bool,
     pub skips_history: bool,
+    /// Whether a key can be in other partitions than that of its hash.
+    pub has_partitioner: bool,
+    /// Whether results depend on the rows of a global table at the time of processing.
+    pub reads_current_rows: bool,
+}
+
+impl OutputPaths {
+    /// Names can be generated, so they matter only where both have them.
+    pub fn has_same_holds(&self, other: &Self) -> bool {
+        let is_kept = |(name, hold)| other.named_holds.get(name).is_none_or(|other| other == hold);
+        self.holds == other.holds && self.named_holds.iter().all(is_kept)
+    }
+
+    /// Returns the longest time for which a result can be held.
+    pub fn held_ms(&self) -> i64 {
+        self.holds.iter().map(Hold::total_ms).fold(0, i64::saturating_add)
+    }
 }
 
 /// For how long it matters that records of a source are missing.
@@ -99,6 +121,8 @@ pub enum Shape {
     Other,
     /// It is in the window, whose start is a multiple of its size.
     Tumbling,
+    /// It is in a calendar window. The start of the window at a fixed time tells units and time zones apart.
+    Calendar(Option<i64>),
     /// It is the end of the session.
     Sessions,
     /// Records match if the right timestamp minus the left is within these bounds.
@@ -203,6 +227,9 @@ impl TopologyData {
         let holders = Vec::from_iter(BTreeMap::from_iter(operators).into_iter().chain(ttls));
         let mut holds = Vec::from_iter(holders.iter().map(|(_, (hold, _))| *hold));
         holds.sort();
+        let name = |n: usize, store: Option<&Arc<str>>| store.unwrap_or(&nodes[n].name).to_string();
+        let named_holds =
+            (holders.iter().filter(|_| holds.len() > 1)).map(|(n, (hold, store))| (name(*n, *store), *hold));
         let since_hold = match &*holders {
             [(n, (_, Some(store)))] => self.plain_path(*n, ends).map(|path| (path, store)),
             _ => None,
@@ -224,6 +251,7 @@ impl TopologyData {
         let timers = stores().filter(|store| store.timer_keys.is_some());
         OutputPaths {
             sources: self.needs(Some(ends)),
+            named_holds: named_holds.collect(),
             has_one_due_time: since_hold.is_some(),
             holder: (since_hold.as_ref().map(|(_, store)| store.to_string()))
                 .filter(|_| path().all(|node| node.topic_kind().is_none())),
@@ -234,7 +262,15 @@ impl TopologyData {
             timers: Vec::from_iter(timers.filter_map(|store| Some(store.define().changelog?.name.to_string()))),
             has_clock: stores().any(StoreBuilder::has_deadlines) || timings().next().is_some(),
             skips_history: ends.iter().any(|n| nodes[*n].operator.history == History::Skips),
+            has_partitioner: (ends.iter().filter_map(|n| nodes[*n].sink_topic()))
+                .any(|topic| self.history.journal.partitioned_outputs.contains(topic.name())),
+            reads_current_rows: upstream.iter().any(|n| self.reads_current_rows(&nodes[*n])),
         }
+    }
+
+    fn reads_current_rows(&self, node: &Node) -> bool {
+        let mut unversioned = (self.global_store_builders.iter()).filter(|store| store.lead_ms.is_none());
+        unversioned.any(|store| node.operator.state == State::Global(store.spec.name.clone()))
     }
 
     /// Returns the nodes between an operator and the `ends`, if all their results come from it, at once and without state.
@@ -248,6 +284,7 @@ impl TopologyData {
             matches!(nodes[*n].operator.time, Time::Unchanged)
                 && nodes[*n].topic_kind() != Some(TopicKind::External)
                 && owned_stores(nodes, *n).next().is_none()
+                && !self.history.journal.late_streams.contains(&nodes[*n].name)
         };
         path.iter().all(is_plain).then_some(path)
     }

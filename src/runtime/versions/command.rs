@@ -165,6 +165,7 @@ impl Request {
             clock: 0,
             retimed: None,
             old_clock: None,
+            finished_until: [None; 2],
             remains: None,
             in_doubt_from: None,
             plan: None,

@@ -178,14 +178,16 @@ impl Coordinator<'_> {
     /// Finds before the pause what only the event times of the versions can show.
     async fn check_with_offsets(&mut self, switch: &mut Switch) -> AttemptResult {
         if !self.is_prepared {
-            self.event_times.compare_recent(&self.log, &self.old).await?;
+            self.event_times.compare_recent(&mut self.log, &self.old).await?;
         }
         self.compare_event_times(switch).await?;
         switch.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
         Ok(self.plan(switch).require_consent(switch)?)
     }
 
+    /// Adds what the committed offsets say about the event times of the two versions.
     async fn compare_event_times(&mut self, switch: &mut Switch) -> AttemptResult {
+        switch.finished_until = [&self.old, &self.new].map(Progress::finished_until);
         self.event_times.compare_newest(&self.log, &self.old, &self.new).await?;
         switch.retimed = switch.retimed.take().or_else(|| self.event_times.retimed.clone());
         Ok(())
@@ -375,7 +377,7 @@ fn take_over(version: &mut Version, switch: &Switch) {
     let cuts = switch.plan.iter().flat_map(|plan| &plan.cuts);
     let ahead = cuts.filter(|(_, cut)| cut.written_until() > switch.clock);
     let released = |(output, cut): (&String, &Cut)| {
-        let store = version.program.paths.as_ref()?.outputs.get(output)?.holder.clone()?;
+        let store = version.paths_to(output)?.holder.clone()?;
         Some((output.clone(), (store, cut.delayed?.released)))
     };
     version.released = ahead.clone().filter_map(released).collect();

@@ -4,10 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{log::Log, progress::Progress};
 use crate::{
+    cluster::TopicPartition,
     dsl::engine::{RawRecord, following::RawExtractor},
     runtime::io::retry::AttemptResult,
-    task::order::version::TimeChecksum,
+    task::order::version::{Entry, EntryKind, TimeChecksum, journal_topic},
 };
+
+/// How much of each journal partition is compared.
+const RECENT_OFFSETS: i64 = 2_000;
 
 pub(super) struct EventTimes<'a> {
     extractors: &'a BTreeMap<Arc<str>, RawExtractor>,
@@ -49,31 +53,49 @@ impl<'a> EventTimes<'a> {
         Ok(())
     }
 
-    /// Compares the last few hundred records of each partition, which finds functions that differ only for some.
-    pub(super) async fn compare_recent(&mut self, log: &Log<'_>, old: &Progress) -> AttemptResult {
-        for (topic, extract) in self.extractors {
-            let inputs = old.inputs.iter().filter(|(partition, input)| {
-                let has_checksum = input.marks.checksum != TimeChecksum::default();
-                partition.topic == *topic && has_checksum && input.log.contains(&input.marks.checksum_from)
-            });
-            let ranges =
-                (inputs.clone()).map(|(own, input)| (own.clone(), input.marks.checksum_from..input.marks.journaled));
-            let marks = BTreeMap::from_iter(inputs.map(|(partition, input)| (partition.partition, input.marks)));
-            let mut own = BTreeMap::<i32, TimeChecksum>::new();
-            let visit = |partition, record: RawRecord<'_>| {
-                // The partition's time at this record is unknown. If that matters, the counts differ, which proves nothing.
-                let time = extract(&record, -1).filter(|time| extract(&record, time + 1) == Some(*time));
-                if let Some(time) = time.filter(|_| marks.get(&partition).is_some_and(|m| record.offset < m.journaled))
-                {
-                    own.entry(partition).or_default().add(record.offset, time);
+    /// Compares the end of each journal partition, which finds functions that differ only for some records.
+    pub(super) async fn compare_recent(&mut self, log: &mut Log<'_>, old: &Progress) -> AttemptResult {
+        let sources = old.program(log).sources;
+        for (source, extract) in self
+            .extractors
+            .iter()
+            .filter(|(source, _)| sources.contains(&***source))
+        {
+            let mut ranges = log.bounds(&[journal_topic(&old.id, source)])?;
+            for (_, range) in &mut ranges {
+                range.start = range.start.max(range.end - RECENT_OFFSETS);
+            }
+            // Each partition continues the checksum of its last marker with the times of the candidate.
+            let (mut checksums, mut differs) = (BTreeMap::<i32, TimeChecksum>::new(), false);
+            let visit = |partition, stored: RawRecord<'_>| match Entry::read(stored) {
+                Some(Entry {
+                    kind: EntryKind::Position,
+                    record,
+                    ..
+                }) => {
+                    let marked = TimeChecksum(record.timestamp);
+                    differs |= (checksums.insert(partition, marked)).is_some_and(|own| own.contradicts(marked));
                 }
+                Some(Entry {
+                    kind: EntryKind::Record | EntryKind::InHistory,
+                    record,
+                    ..
+                }) => {
+                    // The time of the partition at this record is unknown. If it matters, the counts differ, which proves nothing.
+                    let time =
+                        extract(&record, -1).filter(|time| extract(&record, time.saturating_add(1)) == Some(*time));
+                    if let Some((own, time)) = checksums.get_mut(&partition).zip(time) {
+                        own.add(record.offset, time);
+                        let committed = old.inputs.get(&TopicPartition::new(source.clone(), partition));
+                        let committed = committed.filter(|input| input.marks.journaled > record.offset);
+                        differs |= committed.is_some_and(|input| own.contradicts(input.marks.checksum));
+                    }
+                }
+                _ => {}
             };
-            log.scan(ranges.collect(), visit).await?;
-            if own
-                .iter()
-                .any(|(partition, own)| own.contradicts(marks[partition].checksum))
-            {
-                self.retimed = Some(topic.to_string());
+            log.scan(ranges, visit).await?;
+            if differs {
+                self.retimed = Some(source.to_string());
             }
         }
         Ok(())

@@ -33,7 +33,7 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// An earlier release has not described its topology. This needs no consent, as it did not in that release.
+    /// Nothing is known to be wrong, but nothing could be compared. This needs no consent.
     Unchecked,
     /// Results that are due within this many milliseconds of the switch may be repeated or missing.
     InDoubt(i64),
@@ -48,6 +48,9 @@ pub struct Cut {
     /// Set for a join or a TTL, whose output mixes immediate and delayed results.
     #[serde(default)]
     pub delayed: Option<Delayed>,
+    /// For the updates of windows: an earlier version has written the final results that would be due up to this clock.
+    #[serde(default)]
+    pub closed_until: Option<i64>,
 }
 
 /// Where the delayed results of an output change hands.
@@ -101,6 +104,7 @@ impl Cut {
             clock: repeated_from.map_or(switch.clock, |from| from - 1),
             timestamp: i64::MAX,
             delayed: None,
+            closed_until: None,
         }
     }
 
@@ -116,7 +120,7 @@ impl Cut {
 
     /// Returns the clock up to which the new version must withhold results.
     pub fn written_until(&self) -> i64 {
-        self.delayed.map_or(self.clock, |delayed| delayed.until)
+        (self.delayed.map(|delayed| delayed.until).or(self.closed_until)).unwrap_or(self.clock)
     }
 
     /// No result up to this clock belongs to the new version, because none is due before its timestamp.
@@ -171,6 +175,7 @@ impl Plan {
                 true => planner.cut_table(&mut plan, output, own),
                 false => planner.cut_results(&mut plan, output, own),
             }
+            planner.check_skipped_table(&mut plan, output);
         }
         if plan.findings.iter().all(|found| found.verdict != Verdict::Incomplete) {
             planner.check_input(&mut plan, "", &paths.stores);
@@ -212,10 +217,6 @@ impl Plan {
             ))),
         }
     }
-}
-
-fn total_ms(holds: &[Hold]) -> i64 {
-    holds.iter().map(Hold::total_ms).fold(0, i64::saturating_add)
 }
 
 /// Returns a source that both versions read with different event times.
@@ -280,8 +281,7 @@ impl<'a> Planner<'a> {
     /// for open windows, or while the input lags.
     fn affects_until(&self, loss: &Loss<'_>, output: &str) -> Option<i64> {
         let own = self.paths.outputs.get(output)?;
-        let old = (self.old.program.paths.as_ref()).and_then(|paths| paths.outputs.get(output));
-        let (before, after) = (old.map_or(0, |old| total_ms(&old.holds)), total_ms(&own.holds));
+        let (before, after) = (self.old.paths_to(output).map_or(0, OutputPaths::held_ms), own.held_ms());
         // What the old version still holds comes from earlier records.
         let memory_ms = loss.memory.ms.saturating_add(before.saturating_sub(after).max(0));
         let until = loss.clock.saturating_add(memory_ms.max(before).max(after));
@@ -337,31 +337,53 @@ impl<'a> Planner<'a> {
     }
 
     fn cut_results(&self, plan: &mut Plan, output: &str, own: &OutputPaths) {
-        let Some(old) = (self.old.program.paths.as_ref()).and_then(|paths| paths.outputs.get(output)) else {
+        let Some(old) = self.old.paths_to(output) else {
             return;
         };
+        if let Some((until, cause)) = self.unknown_closing(output, (old, own)) {
+            let reason =
+                format!("{cause}, so the results that are due up to the event time {until} may be repeated or missing");
+            return plan.add(
+                output,
+                Verdict::InDoubt(until.saturating_sub(self.switch.clock).max(old.held_ms())),
+                reason,
+            );
+        }
         let common = Cut::common(self.switch);
         // The old version may still be passing the results that its own predecessor has written.
         let written = (self.old.written_until.get(output)).map_or(common.clock, |clock| common.clock.max(*clock));
-        let cut = match (&*old.holds, &*own.holds) {
+        let cut = match old.has_same_holds(own) {
+            true if own.holds.is_empty() => Some(Cut {
+                closed_until: Some(written).filter(|written| *written > common.clock),
+                ..common
+            }),
             // An output that only withholds records of its hold cannot pass that on to a cut of all results.
-            (old, new) if old == new && (written == common.clock || !self.old.released.contains_key(output)) => {
-                Some(Cut {
-                    clock: written,
-                    ..common
-                })
-            }
+            true if written == common.clock || !self.old.released.contains_key(output) => Some(Cut {
+                clock: written,
+                ..common
+            }),
             _ if output.is_empty() => None,
             _ => self.cut_between((old, own), common, written),
         };
+        if let (Some(_), [before], [after]) = (cut, &*old.holds, &*own.holds)
+            && let ms @ 1.. = self.repeated_ms(*before, *after)
+        {
+            let reason = format!(
+                "its results are held for {ms} ms longer, so those of that time before the switch may be repeated"
+            );
+            plan.add(output, Verdict::InDoubt(ms + self.switch.clock - common.clock), reason);
+        }
         let is_kept = |cut: &Cut| cut.earliest() >= common.clock || self.has_results_from(cut.earliest());
         let cause = match cut {
             Some(cut) if cut == common => return,
             Some(cut) if is_kept(&cut) => return plan.cuts.extend([(output.to_owned(), cut)]),
             Some(_) => ", and retention may have deleted those that the follower has withheld",
+            None if own.has_one_due_time && own.holder.is_none() => {
+                ", and a repartition topic may hide which were delayed"
+            }
             None => "",
         };
-        let (Switch { from, to, .. }, before, after) = (self.switch, total_ms(&old.holds), total_ms(&own.holds));
+        let (Switch { from, to, .. }, before, after) = (self.switch, old.held_ms(), own.held_ms());
         let subject = match output {
             "" => "side effects and results of to_dynamic",
             _ => "results",
@@ -373,6 +395,31 @@ impl<'a> Planner<'a> {
         plan.add(output, Verdict::InDoubt(before.max(after)), reason);
     }
 
+    /// A cut assumes that each version has released what its holds make due at the clock, and nothing else. Returns until when
+    /// that may be untrue, and why.
+    fn unknown_closing(&self, output: &str, (old, new): (&OutputPaths, &OutputPaths)) -> Option<(i64, String)> {
+        let Switch {
+            from,
+            to,
+            finished_until: finished,
+            ..
+        } = self.switch;
+        let is_even = finished[0] == finished[1] && old.has_same_holds(new);
+        let versions = [(from, self.old, old), (to, self.new, new)].into_iter().zip(finished);
+        let causes = versions.flat_map(|((id, version, paths), finished)| {
+            let redeployed = version.redeployed_until.get(output);
+            let finished = finished.filter(|_| !is_even && !paths.holds.is_empty());
+            [
+                redeployed.map(|until| (*until, format!("a deployment has changed its delay in {id}"))),
+                finished.map(|until| (until, format!("finish() has closed windows in {id}"))),
+            ]
+        });
+        causes
+            .flatten()
+            .filter(|(until, _)| *until > Cut::common(self.switch).clock)
+            .max()
+    }
+
     /// Returns the cut between two ways of holding results, if there is one. `old` has written all that is due up to `written`.
     fn cut_between(&self, (old, new): (&OutputPaths, &OutputPaths), common: Cut, written: i64) -> Option<Cut> {
         let hold = |paths: &OutputPaths| match &*paths.holds {
@@ -380,8 +427,9 @@ impl<'a> Planner<'a> {
             _ => paths.updated_windows,
         };
         let (before, after) = (hold(old)?, hold(new)?);
-        let released = written.saturating_sub(before.total_ms());
+        let released = written.saturating_sub(before.total_ms() + self.repeated_ms(before, after));
         let until = released.saturating_add(after.total_ms());
+        let closed_until = Some(until).filter(|until| *until > common.clock);
         let (timestamp, immediate) = match (before.kind, before.shape, after.shape) {
             (kind, ..) if kind != after.kind => return None,
             (HoldKind::Windows, ..) if (before.length_ms, before.shape) != (after.length_ms, after.shape) => {
@@ -392,12 +440,17 @@ impl<'a> Planner<'a> {
             (HoldKind::Windows, Shape::Sessions, _) => {
                 return Some(Cut {
                     timestamp: released,
+                    closed_until,
                     ..common
                 });
             }
             (HoldKind::Windows, Shape::Tumbling, _) => {
                 let timestamp = released - released.rem_euclid(before.length_ms) + before.length_ms - 1;
-                return Some(Cut { timestamp, ..common });
+                return Some(Cut {
+                    timestamp,
+                    closed_until,
+                    ..common
+                });
             }
             // A late record leaves the join at once, so only its timestamp tells whether the old version holds it.
             (HoldKind::Records, ..) if until <= common.clock => {
@@ -432,6 +485,16 @@ impl<'a> Planner<'a> {
         })
     }
 
+    /// A dead version writes a late record at once, so one that it has not reached can be older than those that it has released.
+    /// A longer hold still has that record, and cannot tell it from the others. Returns how far back it repeats those.
+    fn repeated_ms(&self, before: Hold, after: Hold) -> i64 {
+        let repeats = self.switch.force == Some(InDoubt::Repeat) && self.switch.in_doubt_from.is_some();
+        match repeats && after.kind != HoldKind::Windows {
+            true => (after.total_ms() - before.total_ms()).max(0),
+            false => 0,
+        }
+    }
+
     fn cut_table(&self, plan: &mut Plan, output: &str, own: &'a OutputPaths) {
         let retention_ms = self.new.program.expiring_tables.get(output);
         let mut cut = TableCut {
@@ -444,6 +507,10 @@ impl<'a> Planner<'a> {
         };
         // A version that has been live has got all rows of the table when it was replaced.
         if !self.new.has_been_live() {
+            if own.reads_current_rows {
+                let reason = "its rows come from earlier records and today's rows of a global table; a versioned one has the earlier rows";
+                plan.add(output, Verdict::Incomplete, reason.to_owned());
+            }
             let origins = || own.sources.keys().filter_map(|topic| self.new.origins.get(topic));
             let latest = |time: fn(&Origin) -> Option<i64>| origins().filter_map(time).max();
             let history = latest(|origin| origin.history_before).filter(|_| own.skips_history);
@@ -479,6 +546,19 @@ impl<'a> Planner<'a> {
             }
         }
         plan.tables.insert(output.to_owned(), cut);
+    }
+
+    fn check_skipped_table(&self, plan: &mut Plan, output: &String) {
+        if self.new.program.skipped_tables.contains(output) {
+            let (verdict, effect) = match self.new.program.corrects && !self.new.has_been_live() {
+                true => (Verdict::Incomplete, "no correction reaches them"),
+                false => (Verdict::Unchecked, "they stay as they are"),
+            };
+            let reason = format!(
+                "a follower does not compute its rows, so {effect}; Async::with_history() makes the calls for them"
+            );
+            plan.add(output, verdict, reason);
+        }
     }
 
     /// A follower has skipped the side effects of the work in doubt. They can be repeated if it has kept their input.

@@ -18,7 +18,7 @@ use crate::{
         },
     },
     task::{
-        CommittedMetadata, next_due_time,
+        CommittedMetadata, advanced_time, next_due_time,
         order::{
             processed_below, read_below, stamp_time,
             version::{SourceOffsets, VersionMarks, journal_topic},
@@ -133,6 +133,15 @@ impl Progress {
 
     pub(super) fn clocks(&self) -> impl Iterator<Item = i64> {
         self.inputs.values().map(|input| input.marks.clock_ms)
+    }
+
+    /// Returns the time up to which `finish` has closed windows, if that is after the clock of the version.
+    pub(super) fn finished_until(&self) -> Option<i64> {
+        let times = self
+            .inputs
+            .values()
+            .filter_map(|input| advanced_time(&input.committed.metadata));
+        times.max().filter(|time| Some(time - 1) > self.clocks().max())
     }
 
     /// Fails unless the journals lead up to the committed offsets, so that a follower can continue from those.

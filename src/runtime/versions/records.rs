@@ -13,6 +13,7 @@ use crate::{
     dsl::engine::RawRecord,
     error::Result,
     runtime::io::{retry::AttemptResult, writer::SourceRecord},
+    task::order::version::OUTPUT_PARTITION,
 };
 
 /// A lookup in one run takes about as long as reading this many records in order.
@@ -26,6 +27,13 @@ pub(super) fn identify(key: &[u8]) -> u128 {
         u128::from(hasher.finish())
     };
     (hash(0) << 64) | hash(1)
+}
+
+/// Returns the partition of the output to which a record of that topic or of a rows topic belongs.
+pub(super) fn output_partition(record: &SourceRecord) -> i32 {
+    let named = record.headers.iter().rfind(|(name, _)| name == OUTPUT_PARTITION);
+    let named = named.and_then(|(_, bytes)| bytes.as_deref()?.try_into().ok());
+    named.map_or(record.partition, i32::from_be_bytes)
 }
 
 /// The meaning of `tag` is up to the caller.
@@ -104,6 +112,8 @@ pub(super) struct LastRecords<const N: usize> {
     /// The next offset of each partition.
     read_to: [Vec<i64>; N],
     pub(super) by_id: Scratch,
+    /// Whether a key has a separate row in each partition of an output.
+    pub(super) is_by_partition: bool,
     is_read: bool,
     /// How many records have been read, and how many of those by calls that have succeeded.
     counts: (usize, usize),
@@ -115,6 +125,7 @@ impl<const N: usize> LastRecords<N> {
             topics,
             read_to: [const { Vec::new() }; N],
             by_id: Scratch::new(space),
+            is_by_partition: false,
             is_read: false,
             counts: (0, 0),
         }
@@ -133,11 +144,12 @@ impl<const N: usize> LastRecords<N> {
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>, mut changed: impl FnMut(u128)) -> AttemptResult<bool> {
         for (side, (topic, read_to)) in (0..).zip(self.topics.iter().zip(&mut self.read_to)) {
             let visit = |partition: i32, record: RawRecord<'_>| {
-                let Some(id) = record.key.map(identify) else { return };
-                let bytes = encode(
-                    2 * side + u32::from(self.is_read),
-                    &SourceRecord::copy_of(partition, &record),
-                );
+                let Some(mut id) = record.key.map(identify) else { return };
+                let copy = SourceRecord::copy_of(partition, &record);
+                if self.is_by_partition {
+                    id ^= identify(&output_partition(&copy).to_be_bytes());
+                }
+                let bytes = encode(2 * side + u32::from(self.is_read), &copy);
                 let part = (u64::from(side) << 32) | u64::from(partition.cast_unsigned());
                 self.by_id.insert((id, part), bytes);
                 self.counts.0 += 1;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::{Finding, Plan, Verdict};
 pub use crate::task::order::version::versions_topic;
 use crate::{
-    dsl::topology::paths::Paths,
+    dsl::topology::paths::{OutputPaths, Paths},
     error::{Error, ErrorKind},
     task::order::version::{Instruction, SourceOffsets, Step},
 };
@@ -56,6 +56,9 @@ pub struct Version {
     /// See [`Instruction::released`].
     #[serde(default)]
     pub released: BTreeMap<String, (String, i64)>,
+    /// The outputs whose holds a deployment has changed, each with the clock up to which the earlier ones have an effect.
+    #[serde(default)]
+    pub redeployed_until: BTreeMap<String, i64>,
     /// As a follower, it has kept the input of the calls after this clock.
     #[serde(default)]
     pub calls_after: Option<i64>,
@@ -78,6 +81,22 @@ pub enum Rows {
 }
 
 impl Version {
+    pub(in crate::runtime) fn paths_to(&self, output: &str) -> Option<&OutputPaths> {
+        self.program.paths.as_ref()?.outputs.get(output)
+    }
+
+    /// Returns the outputs that `program` holds in another way, each with the longer of the two delays.
+    pub(in crate::runtime) fn changed_holds<'a>(
+        &'a self,
+        program: &'a Program,
+    ) -> impl Iterator<Item = (&'a String, i64)> {
+        let outputs = program.paths.iter().flat_map(|paths| &paths.outputs);
+        outputs.filter_map(|(output, new)| {
+            let old = self.paths_to(output).filter(|old| !old.has_same_holds(new))?;
+            Some((output, old.held_ms().max(new.held_ms())))
+        })
+    }
+
     pub(super) fn has_been_live(&self) -> bool {
         !self.first_results.is_empty()
     }
@@ -127,6 +146,9 @@ pub struct Program {
     /// The tables whose rows expire, with their retention. The target of a sink keeps its rows, so those are not among them.
     #[serde(default)]
     pub expiring_tables: BTreeMap<String, i64>,
+    /// The outputs that would be `tables`, but come from calls that a follower does not make.
+    #[serde(default)]
+    pub skipped_tables: Vec<String>,
     #[serde(default)]
     pub paths: Option<Paths>,
 }
@@ -205,6 +227,9 @@ pub struct Switch {
     /// If the versions have different event times, `from` drains to this clock, and `clock` is that of `to` at the same source offsets.
     #[serde(default)]
     pub old_clock: Option<i64>,
+    /// For `from` and `to`, the time beyond its clock up to which `finish` has closed its windows.
+    #[serde(default)]
+    pub finished_until: [Option<i64>; 2],
     /// If forced: the ends of the journals of `from`, and its source offsets.
     pub remains: Option<(SourceOffsets, SourceOffsets)>,
     /// If forced: the first event time whose results `from` may not have written.
@@ -357,7 +382,10 @@ impl Service {
             generation: self.generation,
             role_since: version.role_since,
             tables: version.program.tables.clone(),
-            written_until: version.written_until.clone(),
+            // Updates are never withheld. Their version only passes the clock on to its successor.
+            written_until: (version.written_until.clone().into_iter())
+                .filter(|(output, _)| version.paths_to(output).is_none_or(|paths| !paths.holds.is_empty()))
+                .collect(),
             released: version.released.clone(),
             tombstone_journals: version
                 .tombstone_journals

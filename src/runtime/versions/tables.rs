@@ -8,7 +8,7 @@ use super::{
     comparison::Comparison,
     log::Log,
     plan::TableCut,
-    records::{Key, Writes},
+    records::{Key, Writes, output_partition},
     scratch::Space,
     service::{RowCounts, Rows, Switch},
 };
@@ -92,6 +92,13 @@ impl Rule {
     }
 }
 
+fn has_lost_records(log: &mut Log<'_>, topic: &str) -> AttemptResult<bool> {
+    Ok(log
+        .bounds(&[topic.to_owned()])?
+        .iter()
+        .any(|(_, range)| range.start > 0))
+}
+
 pub(super) struct Table {
     topics: [Arc<str>; 3],
     rule: Rule,
@@ -116,13 +123,16 @@ impl Table {
         if is_published && log.bounds(&topics[NEW..])?.is_empty() {
             return Err(pending(&format!("the topic {} is missing", topics[NEW])));
         }
-        let has_lost_records = log.bounds(&topics[..OLD])?.iter().any(|(_, range)| range.start > 0);
         let rule = Rule {
             cut,
-            may_expire: has_lost_records || log.setting(output, "cleanup.policy")?.as_deref() != Some("compact"),
+            may_expire: has_lost_records(log, output)?
+                || log.setting(output, "cleanup.policy")?.as_deref() != Some("compact"),
             saves: switch.saved_tables.contains(output),
         };
         let (mut comparison, mut left) = (Comparison::new(space, topics.clone()), 0);
+        let versions = [&switch.from, &switch.to].map(|id| log.service.versions.get(id));
+        comparison.all.is_by_partition = (versions.iter().flatten())
+            .any(|version| version.paths_to(output).is_some_and(|paths| paths.has_partitioner));
         let matters = |key: &Key<3>| {
             left += u64::from(rule.change(key) == Change::Leave);
             rule.matters(key)
@@ -137,6 +147,7 @@ impl Table {
     }
 
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>) -> AttemptResult {
+        self.rule.may_expire = self.rule.may_expire || has_lost_records(log, &self.topics[OUTPUT])?;
         self.comparison.read_on(log, |key| self.rule.matters(key)).await
     }
 
@@ -193,19 +204,13 @@ impl Table {
     }
 
     fn addressed(&self, mut record: SourceRecord, key: &Key<3>, to: usize) -> (Arc<str>, SourceRecord) {
-        let named = record
-            .headers
-            .extract_if(.., |(name, _)| name == OUTPUT_PARTITION)
-            .last();
-        let named = named.and_then(|(_, bytes)| bytes?.try_into().ok());
-        let (of_output, count) = (
-            named.map_or(record.partition, i32::from_be_bytes),
-            self.comparison.all.partitions(to),
-        );
+        let (of_output, count) = (output_partition(&record), self.comparison.all.partitions(to));
+        record.headers.retain(|(name, _)| name != OUTPUT_PARTITION);
         record.partition = match &key.records[to] {
             _ if to == OUTPUT => of_output,
             Some(replaced) => replaced.partition,
             None if count == self.comparison.all.partitions(OUTPUT) => of_output,
+            None if self.comparison.all.is_by_partition => of_output % count.max(1),
             None => partition_of(record.key.as_deref().unwrap_or_default(), count.max(1)),
         };
         if record.partition != of_output {

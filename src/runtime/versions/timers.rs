@@ -1,5 +1,5 @@
 //! Compares the pending timers of two versions, whose delays no topology declares. A timer that is pending in only one of
-//! them at the switch fires in both versions or in neither.
+//! them at the switch fires in both versions or in neither. One with different due times may stand for different records.
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
@@ -11,7 +11,7 @@ use super::{
     plan::{Plan, Verdict},
     records::Key,
     scratch::Space,
-    service::{Service, Switch},
+    service::{InDoubt, Service, Switch},
 };
 use crate::runtime::io::{retry::AttemptResult, writer::SourceRecord};
 
@@ -21,7 +21,7 @@ type Pair = [String; 2];
 #[derive(Default)]
 pub(super) struct Timers(BTreeMap<Pair, Comparison<2>>);
 
-/// Returns each output that both versions write, with the timer stores that the old one has for it. Tables are reconciled anyway.
+/// Returns each output that both versions write, with the timer stores that either has for it. Tables are reconciled anyway.
 fn stores(service: &Service, switch: &Switch) -> Vec<(String, Pair)> {
     let paths = |id: &String| service.versions.get(id)?.program.paths.as_ref();
     let (Some(old), Some(new)) = (paths(&switch.from), paths(&switch.to)) else {
@@ -46,6 +46,12 @@ fn stores(service: &Service, switch: &Switch) -> Vec<(String, Pair)> {
             let pair = [format!("{}-{name}", switch.from), format!("{}-{successor}", switch.to)];
             pairs.push((output.clone(), pair));
         }
+        pairs.extend(added.map(|name| {
+            (
+                output.clone(),
+                [&switch.from, &switch.to].map(|id| format!("{id}-{name}")),
+            )
+        }));
     }
     pairs
 }
@@ -60,7 +66,7 @@ impl Timers {
     pub(super) async fn read(&mut self, log: &mut Log<'_>, switch: &Switch, space: &Rc<Space>) -> AttemptResult {
         for pair in BTreeSet::from_iter(stores(&log.service, switch).into_iter().map(|(_, pair)| pair)) {
             let comparison = (self.0.entry(pair.clone())).or_insert_with(|| Comparison::new(space, pair));
-            let differs = |timer: &Key<2>| timer.value(0).is_some() != timer.value(1).is_some();
+            let differs = |timer: &Key<2>| due_time(&timer.records[0]) != due_time(&timer.records[1]);
             comparison.read_on(log, differs).await?;
         }
         Ok(())
@@ -69,20 +75,25 @@ impl Timers {
     /// Adds the differences that were read after the drain.
     pub(super) fn report(&self, service: &Service, switch: &Switch, plan: &mut Plan) {
         let Switch { from, to, clock, .. } = switch;
+        let repeats_from = switch.in_doubt_from.filter(|_| switch.force == Some(InDoubt::Repeat));
         for (output, pair) in stores(service, switch) {
-            let (mut lost, mut repeated, mut last) = (0, 0, *clock);
+            let (mut lost, mut repeated, mut moved, mut last) = (0, 0, 0, *clock);
             for key in self.0.get(&pair).into_iter().flat_map(Comparison::keys) {
+                // A dead version leaves timers that are due. The new one repeats only those that it has fired in the range in doubt.
+                let fired = key.records[1].as_ref().map(|tombstone| tombstone.timestamp);
+                let is_lost = |due| due > *clock || (due >= 0 && repeats_from.is_some() && fired < repeats_from);
                 let (count, due) = match key.records.each_ref().map(due_time) {
-                    [Some(due), None] if due > *clock => (&mut lost, due),
+                    [Some(due), None] if is_lost(due) => (&mut lost, due),
                     [None, Some(due)] if due > *clock => (&mut repeated, due),
+                    [Some(old), Some(new)] if old.min(new) > *clock => (&mut moved, old.max(new)),
                     _ => continue,
                 };
                 (*count, last) = (*count + 1, last.max(due));
             }
-            if lost + repeated > 0 {
+            if lost + repeated + moved > 0 {
                 let reason = format!(
                     "in {}, {lost} timers are pending only in {from} and would never fire, and {repeated} only in {to} and may fire \
-                     a second time; the last is due at {last}",
+                     a second time; {moved} have different due times; the last is due at {last}",
                     pair[0]
                 );
                 plan.add(&output, Verdict::InDoubt(last - clock), reason);

@@ -2,7 +2,7 @@
 use super::*;
 
 /// Writes the minute of each window, from the aggregation itself or through `suppress`.
-fn final_minutes(grace: u64, suppresses: bool) -> Topology {
+pub(super) fn final_minutes(grace: u64, suppresses: bool) -> Topology {
     exact(|builder| {
         let cards = builder.stream::<String, i64>("payments").group_by_key();
         let windows = cards.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(grace)));
@@ -73,22 +73,22 @@ fn counted(windows: TimeWindows, emit: EmitStrategy) -> Topology {
 }
 
 /// Two versions that have got one record for each of the first ten minutes.
-struct Minutes {
-    site: Site,
+pub(super) struct Minutes {
+    pub(super) site: Site,
     start: i64,
-    apps: [KafkaStreams; 2],
+    pub(super) apps: Vec<KafkaStreams>,
 }
 
 impl Minutes {
-    async fn new(old: Topology, new: Topology) -> Self {
+    pub(super) async fn new(old: Topology, new: Topology) -> Self {
         let (site, start) = (Site::new(2), ago(5 * HOUR));
         site.write("payments", (0..10).map(|n| ("a", n, start + n * MINUTE)));
-        let apps = [site.up(site.v(1), old).await, site.up(site.v(2), new).await];
+        let apps = vec![site.up(site.v(1), old).await, site.up(site.v(2), new).await];
         Self { site, start, apps }
     }
 
     /// Writes `(value, minute)`.
-    async fn process(&self, records: impl IntoIterator<Item = (i64, i64)>) {
+    pub(super) async fn process(&self, records: impl IntoIterator<Item = (i64, i64)>) {
         let records = records
             .into_iter()
             .map(|(n, minute)| ("a", n, self.start + minute * MINUTE));
@@ -99,7 +99,7 @@ impl Minutes {
     }
 
     /// Writes the minutes from `next` to 14, makes all results due, and returns them sorted.
-    async fn results(&self, next: i64) -> Vec<i64> {
+    pub(super) async fn results(&self, next: i64) -> Vec<i64> {
         self.process((next..15).map(|n| (n, n))).await;
         self.site.write("payments", [("z", 0, self.start + HOUR)]);
         self.process([]).await;
@@ -274,4 +274,75 @@ async fn another_event_time_needs_consent() {
     let run = Minutes::new(counting(Consumed::topic("payments")), counting(by_value)).await;
     let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
     assert_says(&rejection, "different event times for payments");
+}
+
+async fn assert_in_doubt(old: Topology, new: Topology, cause: &str) {
+    let run = Minutes::new(old, new).await;
+    assert_says(&run.site.try_promote(Promotion::of("v2")).await.unwrap_err(), cause);
+}
+
+#[tokio::test]
+async fn two_branches_that_swap_their_grace_periods_are_in_doubt() {
+    let branches = |graces: [u64; 2]| {
+        exact(|builder| {
+            let payments = builder.stream::<String, i64>("payments");
+            for (card, grace) in ["a", "b"].into_iter().zip(graces) {
+                let windows = TimeWindows::of(minutes(1)).grace(minutes(grace));
+                let own = payments
+                    .filter(move |key, _| key == card)
+                    .group_by_key()
+                    .windowed_by(windows);
+                let counts = own.emit(EmitStrategy::OnWindowClose).count_with(card).to_stream();
+                counts.map(|w, n| (w.key.clone(), n.unwrap_or(0))).to("decisions");
+            }
+        })
+    };
+    assert_in_doubt(branches([5, 0]), branches([0, 5]), "decisions is in doubt").await;
+}
+
+#[tokio::test]
+async fn the_late_records_of_another_grace_period_are_in_doubt() {
+    let with_late = |grace| {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            let windows = cards.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(grace)));
+            windows.late("too-late").to("decisions2");
+            drop(windows.emit(EmitStrategy::OnWindowClose).count_with("counts"));
+        })
+    };
+    assert_in_doubt(with_late(0), with_late(5), "decisions2 is in doubt").await;
+    Minutes::new(with_late(5), with_late(5)).await.site.promote("v2").await;
+}
+
+#[tokio::test]
+async fn days_of_another_time_zone_are_in_doubt() {
+    let daily = |zone| {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            let days = cards.windowed_by(CalendarWindows::days(zone).grace(minutes(0)));
+            let counts = days.emit(EmitStrategy::OnWindowClose).count_with("counts").to_stream();
+            counts.map(|w, n| (w.key.clone(), n.unwrap_or(0))).to("decisions");
+        })
+    };
+    assert_in_doubt(daily("Europe/Berlin"), daily("Europe/London"), "decisions is in doubt").await;
+}
+
+#[tokio::test]
+async fn timers_of_only_the_new_version_and_timers_with_other_due_times_are_reported() {
+    let copy = exact(|builder| builder.stream::<String, i64>("payments").to("decisions"));
+    assert_in_doubt(copy, reminders(5), "5 only in v2").await;
+    assert_in_doubt(reminders(20), reminders(30), "10 have different due times").await;
+}
+
+#[tokio::test]
+async fn a_version_with_updates_passes_on_which_final_results_were_written() {
+    let windows = |grace| TimeWindows::of(minutes(1)).grace(minutes(grace));
+    let finals = |grace| counted(windows(grace), EmitStrategy::OnWindowClose);
+    let run = Minutes::new(finals(0), counted(windows(5), EmitStrategy::OnWindowUpdate)).await;
+    run.site.promote("v2").await;
+    let third = run.site.up(run.site.v(3), finals(5)).await;
+    run.site.promote("v3").await;
+    third.finish(TIMEOUT).await.unwrap();
+    // The last window has had an update, too.
+    assert_eq!(run.site.values("decisions", "a"), Vec::from_iter((0..10).chain([9])));
 }

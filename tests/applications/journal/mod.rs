@@ -1,4 +1,5 @@
 //! Versions of a service: journals, followers and promotions.
+mod closed_early;
 mod counted_once;
 mod delays;
 mod deleted_keys;

@@ -8,7 +8,7 @@ use millstream::{
 };
 
 use super::*;
-use crate::support::{drain, records_in, set_topic_config, visit_records};
+use crate::support::{drain, records_in, set_topic_config, visit_partition, visit_records};
 
 #[derive(Clone, Default)]
 pub(super) struct Database(Arc<Mutex<BTreeMap<String, i64>>>);
@@ -332,4 +332,109 @@ async fn a_table_that_is_compared_on_disk_under_traffic_gets_only_the_difference
     assert!(overwritten > 0);
     assert_eq!(outcome.rows["table"].written as usize, 30 + overwritten);
     assert_eq!(written(&site, "table"), 3_030 + 2 * overwritten);
+}
+
+/// Returns the payments, without those of the card `a` if it `erases` them.
+fn payments_of(builder: &StreamsBuilder, erases: bool) -> KStream<String, i64> {
+    let source = Consumed::<String, i64>::topic("payments");
+    builder.stream(match erases {
+        true => source.correct(|card, _, _| {
+            if card == "a" {
+                Correction::Drop
+            } else {
+                Correction::Keep
+            }
+        }),
+        false => source,
+    })
+}
+
+/// Returns the partition and the value of each row, which a custom partitioner can put into several partitions.
+fn placed_rows(site: &Site) -> Vec<(i32, i64)> {
+    let mut rows = BTreeMap::new();
+    for n in 0..3 {
+        visit_partition(
+            &site.cluster,
+            &TopicPartition::new("table", n),
+            Isolation::ReadCommitted,
+            |row| {
+                let value = row.value.map(|bytes| i64::from_be_bytes(bytes.try_into().unwrap()));
+                rows.insert((n, row.key.map(<[u8]>::to_vec)), value);
+            },
+        );
+    }
+    Vec::from_iter(rows.into_iter().filter_map(|((n, _), value)| Some((n, value?))))
+}
+
+#[tokio::test]
+async fn rows_follow_a_custom_partitioner_and_leave_every_partition() {
+    let placing = |factor: i64, partitions: &'static [i32], erases| {
+        exact(|builder| {
+            let place = move |_: &str, _: &String, _: &i64, _: i32| Some(partitions.to_vec());
+            let sums = sums(&payments_of(builder, erases).map_values(move |n| n * factor));
+            sums.to(Produced::topic("table").partitioner(place));
+        })
+    };
+    for (new, expected) in [
+        (placing(10, &[1, 2], false), vec![(1, 60), (2, 60)]),
+        (placing(1, &[0], false), vec![(0, 6)]),
+        (placing(1, &[1, 2], true), vec![]),
+    ] {
+        let site = Site::new(3);
+        site.write("payments", (1..4).map(|n| ("a", n, ago(HOUR) + n)));
+        let _old = site.up(site.v(1), placing(1, &[1, 2], false)).await;
+        let _new = site.up(site.v(2), new).await;
+        site.promote("v2").await;
+        assert_eq!(placed_rows(&site), expected);
+        site.promote("v1").await;
+        assert_eq!(placed_rows(&site), [(1, 6), (2, 6)]);
+    }
+}
+
+#[tokio::test]
+async fn a_table_that_a_follower_does_not_compute_is_named_and_rejects_an_erasure() {
+    let calling = |erases| {
+        exact(|builder| {
+            let call = async |call: Call<String, i64>| Ok::<_, BoxError>(call.value);
+            (payments_of(builder, erases).map_values_async(call, Async::named("score"))).to("table");
+        })
+    };
+    let site = Site::new(2);
+    site.write("payments", [("a", 3, ago(HOUR))]);
+    let _old = site.up(site.v(1), calling(false)).await;
+    let _erasing = site.up(site.v(2), calling(true)).await;
+    let rejection = site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "table is incomplete: a follower does not compute its rows");
+    let _same = site.up(site.follower("v3", "v1"), calling(false)).await;
+    let promoted = site.try_promote(Promotion::of("v3")).await.unwrap();
+    assert_says(&promoted.caveats[0], "table is unchecked");
+    assert_eq!(site.table(), rows([("a", 3)]));
+}
+
+#[tokio::test]
+async fn rows_that_were_computed_with_todays_global_table_need_consent() {
+    let converting = || {
+        exact(|builder| {
+            builder.accept(Risk::UnversionedGlobalTable);
+            let rates = builder.global_table::<String, i64>("labels");
+            let payments = payments_of(builder, false);
+            sums(&payments.join_global(
+                &rates,
+                |card: &String, _: &i64| card.clone(),
+                |n: &i64, rate: &i64| n * rate,
+            ))
+            .to("table");
+        })
+    };
+    let site = Site::new(1);
+    site.write("labels", [("a", 1, ago(HOUR))]);
+    site.write("payments", [("a", 6, ago(HOUR))]);
+    let _old = site.up(site.v(1), converting()).await;
+    site.write("labels", [("a", 100, now_ms())]);
+    let _new = site.up(site.v(2), converting()).await;
+    assert_says(
+        &site.try_promote(Promotion::of("v2")).await.unwrap_err(),
+        "today's rows of a global table",
+    );
+    assert_eq!(site.table(), rows([("a", 6)]));
 }

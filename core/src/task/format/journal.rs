@@ -51,6 +51,7 @@ pub enum EntryKind {
     History = 1,
     /// A request that the history has counted. It is kept only so that its retries are recognized.
     InHistory = 2,
+    /// If a function extracts the event time, the timestamp is the checksum of those times so far.
     Position = 3,
     /// The records up to the position were processed without a journal.
     Gap = 4,

@@ -19,7 +19,7 @@ const COUNT_BITS: u32 = 16;
 
 /// A checksum of the event times of some records. Its lowest bits count them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TimeChecksum(i64);
+pub struct TimeChecksum(pub i64);
 
 impl TimeChecksum {
     pub fn add(&mut self, offset: i64, time: i64) {
@@ -32,7 +32,7 @@ impl TimeChecksum {
         self.count() == other.count() && self != other
     }
 
-    pub(crate) fn count(self) -> i64 {
+    fn count(self) -> i64 {
         self.0 & ((1 << COUNT_BITS) - 1)
     }
 }
@@ -59,8 +59,7 @@ pub struct VersionMarks {
     pub(crate) counted: i64,
     /// If a function extracts the event time: one more than the offset of the fetched record with the highest, and that time.
     pub newest: (i64, i64),
-    /// With such a function, the checksum of the records from this offset up to `journaled`.
-    pub checksum_from: i64,
+    /// With such a function, the checksum of all records in the journal, apart from a history.
     pub checksum: TimeChecksum,
 }
 
@@ -80,7 +79,7 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 16] {
+    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 15] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
@@ -96,7 +95,6 @@ impl VersionMarks {
             ("#v-once", &mut self.counted),
             ("#v-last", &mut self.newest.0),
             ("#v-when", &mut self.newest.1),
-            ("#v-base", &mut self.checksum_from),
             ("#v-sum", &mut self.checksum.0),
         ]
     }

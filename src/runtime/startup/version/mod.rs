@@ -67,10 +67,8 @@ pub(super) async fn inspect(
         ..Version::default()
     };
     if service.versions.contains_key(id) {
-        version = Version {
-            program: version.program,
-            ..service.version(id)?.clone()
-        };
+        let clock = marks().map(|marks| marks.clock_ms).fold(0, i64::max);
+        version = redeployed(service.version(id)?, version.program, clock)?;
         require_cursors(session, &version, &committed).await?;
     } else if let Some(leader) = &config.follow {
         service = Log::find(session.timer, session.cluster, id, (leader, None))
@@ -111,6 +109,25 @@ pub(super) async fn inspect(
         version,
         topics,
     }))
+}
+
+/// Returns a registered version with another program. A promotion derives what a version has written from its current holds.
+fn redeployed(stored: &Version, program: Program, clock: i64) -> Result<Version, Error> {
+    let mut version = stored.clone();
+    for (output, held_ms) in stored.changed_holds(&program).filter(|_| clock > 0) {
+        if let Some(until) =
+            (stored.written_until.get(output)).filter(|until| stored.follows.is_none() && **until >= clock)
+        {
+            return Err(rejection(format!(
+                "the delay of {output} cannot change before event time has passed {until}, because the previous live version \
+                 has written the results that are due until then; deploy it later, or start it as a follower and promote that"
+            )));
+        }
+        let until = version.redeployed_until.entry(output.clone()).or_default();
+        *until = clock.saturating_add(held_ms).max(*until);
+    }
+    version.program = program;
+    Ok(version)
 }
 
 /// Records the sources that the version has not had before, and therefore reads directly.
@@ -245,6 +262,10 @@ impl Registration {
             };
             if stored.calls_after.is_none() || calls(stored) != calls(own) {
                 stored.calls_after = own.calls_after;
+            }
+            for (output, until) in &own.redeployed_until {
+                let known = stored.redeployed_until.entry(output.clone()).or_default();
+                *known = *until.max(known);
             }
             stored.tombstone_journals.clone_from(&tombstone_journals);
             stored.program = Program {

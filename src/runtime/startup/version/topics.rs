@@ -45,11 +45,9 @@ pub(super) fn describe(
     connectors: &ConnectorSetup,
     retention: Duration,
 ) -> AttemptResult<Program> {
-    let (declared, mut tables, mut expiring_tables) = (&topology.history_plan().journal, Vec::new(), BTreeMap::new());
-    for topic in outputs(topology)
-        .into_iter()
-        .filter(|topic| topology.follower_computes(topic))
-    {
+    let (declared, mut tables, mut expiring_tables) =
+        (&topology.history_plan().journal, Vec::<String>::new(), BTreeMap::new());
+    for topic in outputs(topology) {
         let policy = setting(session, &topic, "cleanup.policy")?.unwrap_or_default();
         let has_sink = connectors.keeps_last_value(&topic);
         if !has_sink && policy.contains("compact") && policy.contains("delete") {
@@ -58,6 +56,8 @@ pub(super) fn describe(
         }
         tables.extend((has_sink || policy.contains("compact")).then_some(topic));
     }
+    let (tables, skipped_tables) = (tables.into_iter()).partition(|topic| topology.follower_computes(topic));
+    expiring_tables.retain(|topic, _| topology.follower_computes(topic));
     let output = |topic: &String| (topic.clone(), topology.follower_computes(topic));
     Ok(Program {
         outputs: outputs(topology).iter().map(output).collect(),
@@ -78,6 +78,7 @@ pub(super) fn describe(
         corrects: !declared.corrections.is_empty(),
         obstacle: topology.follower_obstacle(),
         expiring_tables,
+        skipped_tables,
         paths: Some(topology.paths()),
     })
 }

@@ -5,7 +5,7 @@ use std::sync::PoisonError;
 
 use millstream::testing::{Run, SeenRecord};
 use millstream::versions::InDoubt;
-use millstream::versions::internal::Verdict;
+use millstream::versions::internal::{Finding, Verdict};
 
 use super::super::decode_number;
 use super::{
@@ -17,11 +17,16 @@ use crate::versions::ORIGIN;
 /// A card and a value.
 type Results = Vec<(i64, i64)>;
 
+/// Returns the findings of all promotions. One that only announces repeated results excuses no loss, so it is left out.
+fn findings(run: &Run) -> impl Iterator<Item = &Finding> {
+    let plans = run.switches().iter().flat_map(|switch| &switch.plan);
+    (plans.flat_map(|plan| &plan.findings)).filter(|finding| !finding.reason.ends_with("may be repeated"))
+}
+
 /// Returns the worst verdict of any promotion for an output.
 pub(super) fn verdict(run: &Run, output: &str) -> &'static str {
-    let findings = (run.switches().iter().flat_map(|switch| &switch.plan)).flat_map(|plan| &plan.findings);
     let verdicts = Vec::from_iter(
-        findings
+        findings(run)
             .filter(|found| found.output == output)
             .map(|found| found.verdict),
     );
@@ -205,11 +210,8 @@ impl Delays {
         let is_forced = switches.iter().any(|switch| switch.force.is_some());
         // Timers differ after a forced promotion if the old version has left some of them due.
         let is_unchanged = self.programs[0] == self.programs[1] && doubt.is_none() && !self.journals_expire();
-        let mut findings = switches
-            .iter()
-            .flat_map(|switch| &switch.plan)
-            .flat_map(|plan| &plan.findings);
-        if let Some(finding) = findings.find(|found| is_unchanged || self.must_be_exact(&found.output, is_forced)) {
+        if let Some(finding) = findings(run).find(|found| is_unchanged || self.must_be_exact(&found.output, is_forced))
+        {
             return Err(format!("the plan has a needless finding: {finding}"));
         }
         // A rollback restores a table that was incomplete.

@@ -187,13 +187,6 @@ impl Journal {
         input.feed == Feed::History || matches!(entry, Some((EntryKind::History, _)))
     }
 
-    fn pass_time(&mut self, input: &Input, offset: i64, timestamp: i64) {
-        let is_at_history = self.is_at_history(input);
-        if let Some(times) = self.times.as_mut().filter(|_| !is_at_history) {
-            times.pass(offset, timestamp);
-        }
-    }
-
     fn written_ms(&self) -> i64 {
         match self.follows() && self.cursor.written_ms > 0 {
             true => self.cursor.written_ms,
@@ -260,7 +253,7 @@ impl Input {
             && !is_history
             && source.is_plausible(time, source.max_fetched_ms)
         {
-            times.observe(offset, time);
+            times.on_fetched(offset, time);
         }
     }
 
@@ -309,7 +302,6 @@ impl Input {
             return Ok(());
         };
         let logged = log_head(self, &mut journal, (admission, None), None);
-        journal.pass_time(self, offset, timestamp);
         pass_logged(self, &mut journal, (offset, -1), timestamp);
         self.journal = Some(journal);
         self.prepare_head();
@@ -324,12 +316,14 @@ impl Input {
         };
         let is_current =
             |(offset, ms): (i64, i64)| offset == position && journal.written_ms() < ms + MARKER_INTERVAL_MS;
-        if !self.feed.is_live() || !journal.has_position() || journal.last_entry.is_some_and(is_current) {
+        let is_due = !journal.last_entry.is_some_and(is_current) || journal.times.iter().any(EventTimes::needs_marker);
+        if !self.feed.is_live() || !journal.has_position() || !is_due {
             return Ok(false);
         }
         journal.mark_gap(self.partition.partition)?;
+        let checksum = journal.times.as_mut().map_or(0, |times| times.on_marker().0);
         journal
-            .mark(self.partition.partition, EntryKind::Position, position, 0)
+            .mark(self.partition.partition, EntryKind::Position, position, checksum)
             .map(|()| true)
     }
 }
@@ -384,7 +378,6 @@ fn admit_head(input: &mut Input, journal: &mut Journal, graph: &TaskGraph, task:
     };
     log_head(input, journal, (admitted.admission, admitted.first_attempt_ms), clock)?;
     let (stamp, _) = graph.context().collector().stamp(false);
-    journal.pass_time(input, offset, timestamp);
     pass_logged(input, journal, (offset, timestamp), stamp.time());
     Ok(true)
 }
@@ -411,6 +404,11 @@ fn log_head(
             .writer
             .append(partition, &Entry { kind, clock, record }, written_ms)?;
         journal.last_entry = (kind != EntryKind::History).then_some((record.offset + 1, written_ms));
+        if let Some((times, time @ 0..)) = journal.times.as_mut().zip(input.head_timestamp)
+            && kind != EntryKind::History
+        {
+            times.on_journaled(record.offset, time);
+        }
     }
     Ok(())
 }

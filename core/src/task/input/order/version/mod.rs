@@ -62,6 +62,17 @@ pub struct Instruction {
     pub step: Step,
 }
 
+impl Instruction {
+    /// Returns the clock after which a live version withholds nothing.
+    pub fn last_written(&self) -> Option<i64> {
+        self.written_until
+            .values()
+            .copied()
+            .max()
+            .filter(|_| self.follows.is_none())
+    }
+}
+
 #[derive(Debug, Default)]
 pub enum Step {
     #[default]
@@ -189,6 +200,15 @@ impl TaskOrder {
         (self.version.as_ref()).is_some_and(|version| version.instruction.follows.is_some())
     }
 
+    /// Whether results of the current clock would be withheld because an earlier version has written those that are due.
+    pub(crate) fn withholds_written_results(&self) -> bool {
+        let until = self
+            .version
+            .as_ref()
+            .and_then(|version| version.instruction.last_written());
+        until >= Some(self.collector.stamper().promise().time())
+    }
+
     /// Whether the task has drained, and must do nothing until it knows its next role.
     pub(crate) fn is_frozen(&self) -> bool {
         let Some(version) = &self.version else { return false };
@@ -292,7 +312,9 @@ impl TaskOrder {
                 .filter(|_| journal.gap.is_none())
                 .unwrap_or(journal.opened.journaled);
             marks.counted = journal.counted.from.map_or(0, |offset| offset + 1);
-            journal.times.iter().for_each(|times| times.write_to(&mut marks));
+            if let Some(times) = &journal.times {
+                (marks.newest, marks.checksum) = (times.newest, times.checksum);
+            }
             if input.feed.is_waiting() {
                 marks.journaled = -1;
             }

@@ -2,54 +2,43 @@
 //! applies that of the new version to the same records.
 use super::{TimeChecksum, VersionMarks};
 
-/// The checksum covers at least this many of the latest records, if the task has processed as many.
-const RECENT_RECORDS: i64 = 256;
+/// After this many records, the journal gets a marker with the checksum.
+const RECORDS_PER_MARKER: u32 = 256;
 
 pub(super) struct EventTimes {
     /// See [`VersionMarks::newest`].
-    newest: (i64, i64),
-    /// The checksum to commit, with its first offset.
-    current: (i64, TimeChecksum),
-    /// It begins later, and replaces `current` when it has enough records.
-    next: Option<(i64, TimeChecksum)>,
-    /// A sorted source reads earlier records again after a restart.
-    first_new_offset: i64,
+    pub(super) newest: (i64, i64),
+    pub(super) checksum: TimeChecksum,
+    records_since_marker: u32,
 }
 
 impl EventTimes {
     pub(super) fn open(marks: &VersionMarks) -> Self {
         Self {
             newest: marks.newest,
-            current: (marks.checksum_from, marks.checksum),
-            next: None,
-            first_new_offset: marks.journaled,
+            checksum: marks.checksum,
+            records_since_marker: 0,
         }
     }
 
     /// Notes a record that can advance a clock, which it does before it is processed.
-    pub(super) fn observe(&mut self, offset: i64, time: i64) {
+    pub(super) fn on_fetched(&mut self, offset: i64, time: i64) {
         if time > self.newest.1 {
             self.newest = (offset + 1, time);
         }
     }
 
-    /// Notes a record that the input has passed.
-    pub(super) fn pass(&mut self, offset: i64, time: i64) {
-        if time < 0 || offset < self.first_new_offset {
-            return;
-        }
-        let (from, checksum) = self.next.get_or_insert((offset, TimeChecksum::default()));
-        checksum.add(offset, time);
-        if self.current.1 == TimeChecksum::default() {
-            self.current.0 = *from;
-        }
-        self.current.1.add(offset, time);
-        if let Some(next) = self.next.take_if(|(_, checksum)| checksum.count() == RECENT_RECORDS) {
-            self.current = next;
-        }
+    pub(super) fn on_journaled(&mut self, offset: i64, time: i64) {
+        self.checksum.add(offset, time);
+        self.records_since_marker += 1;
     }
 
-    pub(super) fn write_to(&self, marks: &mut VersionMarks) {
-        (marks.newest, (marks.checksum_from, marks.checksum)) = (self.newest, self.current);
+    pub(super) fn needs_marker(&self) -> bool {
+        self.records_since_marker >= RECORDS_PER_MARKER
+    }
+
+    pub(super) fn on_marker(&mut self) -> TimeChecksum {
+        self.records_since_marker = 0;
+        self.checksum
     }
 }

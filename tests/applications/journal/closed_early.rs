@@ -1,0 +1,53 @@
+//! A deployment in place and `finish` close windows at other times than the declared delays say.
+use super::{
+    delays::{Minutes, final_minutes},
+    *,
+};
+use crate::support::close;
+
+async fn with_graces(old: u64, new: u64) -> Minutes {
+    Minutes::new(final_minutes(old, false), final_minutes(new, false)).await
+}
+
+#[tokio::test]
+async fn a_redeployed_grace_period_is_in_doubt_until_event_time_has_passed_it() {
+    // The follower has withheld windows that are open in the live version, or the live version has written those of the follower.
+    for (graces, redeployed) in [((5, 0), 1), ((0, 5), 0)] {
+        let mut run = with_graces(graces.0, graces.1).await;
+        close(run.apps.remove(redeployed)).await;
+        let app = run.site.v(redeployed as u32 + 1);
+        run.apps.push(run.site.up(app, final_minutes(5, false)).await);
+        let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+        assert_says(&rejection, "a deployment has changed its delay");
+        run.process((10..17).map(|n| (n, n))).await;
+        run.site.promote("v2").await;
+        assert_eq!(run.results(17).await, Vec::from_iter(0..17));
+    }
+}
+
+#[tokio::test]
+async fn a_grace_period_cannot_change_while_the_results_of_the_previous_version_are_withheld() {
+    let Minutes { site, mut apps, .. } = with_graces(0, 5).await;
+    site.promote("v2").await;
+    close(apps.remove(1)).await;
+    for grace in [0, 6] {
+        let rejection = site.rejection(site.v(2), final_minutes(grace, false)).await;
+        assert_says(
+            &rejection,
+            "the delay of decisions cannot change before event time has passed",
+        );
+    }
+    let new = site.up(site.v(2), final_minutes(5, false)).await;
+    new.finish(TIMEOUT).await.unwrap();
+    assert_eq!(site.values("decisions", "a"), Vec::from_iter(0..10));
+}
+
+#[tokio::test]
+async fn windows_that_only_one_version_has_finished_are_in_doubt() {
+    for (finished, id) in ["v1", "v2"].into_iter().enumerate() {
+        let run = with_graces(5, 5).await;
+        run.apps[finished].finish(TIMEOUT).await.unwrap();
+        let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+        assert_says(&rejection, &format!("finish() has closed windows in {id}"));
+    }
+}
