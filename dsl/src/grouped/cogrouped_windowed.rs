@@ -70,8 +70,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .aggregate_with(|| 0, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("clicks", "a".to_owned(), 5i64)?;
     /// assert_eq!(driver.read::<String, i64>("out")?, [("a@0".to_owned(), 5)]);
@@ -152,8 +151,8 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
     ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_aggregate_with(|| 0, merge, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("clicks", "a".to_owned(), 5i64)?;
     /// assert_eq!(driver.read::<String, i64>("out")?, [("a@0".to_owned(), 5)]);

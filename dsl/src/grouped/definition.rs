@@ -73,8 +73,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("counts");
+    ///     .to_keyed_by("counts", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
     /// assert_eq!(driver.read::<String, i64>("counts")?, [("a@0".to_owned(), 1)]);
@@ -154,8 +153,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .aggregate(|| 0)
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("sums");
+    ///     .to_keyed_by("sums", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("clicks", "a".to_owned(), 5i64, 1)?;
     /// driver.pipe_at("words", "a".to_owned(), "xy".to_owned(), 2)?;

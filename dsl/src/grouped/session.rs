@@ -63,8 +63,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .emit(EmitStrategy::OnWindowClose)
     ///     .count()
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let topology = builder.build()?;
     /// // An interval of zero emits each result as soon as its window closes.
     /// let driver = TopologyTestDriver::builder(&topology).emit_interval(millis(0)).build()?;
@@ -116,8 +116,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 1), (1, 50)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
@@ -142,8 +142,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count_with("counts")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -181,8 +181,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(0)))
     ///     .reduce(|sum, n| sum + n)
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 1), (2, 50)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
@@ -227,8 +227,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_with(add, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -268,8 +268,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .windowed_by(SessionWindows::of(millis(10)).grace(seconds(1)))
     ///     .aggregate(|| 0, |_, n, sum| sum + n, |_, one, two| one + two)
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 1), (2, 15), (4, 8)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
@@ -338,8 +338,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_aggregate_with(|| 0, add, merge, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -420,8 +420,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     ///     .windowed_by(SessionWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_opt_with(add, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), Some(1i64), 0)?;
     /// driver.pipe_at("in", "a".to_owned(), Some(2i64), 5000)?;

@@ -59,8 +59,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .emit(EmitStrategy::OnWindowClose)
     ///     .count()
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let topology = builder.build()?;
     /// // An interval of zero emits each result as soon as its window closes.
     /// let driver = TopologyTestDriver::builder(&topology).emit_interval(millis(0)).build()?;
@@ -113,8 +112,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .count()
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 1), (1, 9), (1, 10)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
@@ -139,8 +137,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .count_with("counts")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -173,8 +170,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .reduce(|sum, n| sum + n)
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 1), (2, 9), (3, 10)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
@@ -199,8 +195,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .reduce_with(|sum, n| sum + n, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -232,8 +227,8 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_with(add, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -266,8 +261,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(millis(10)).grace(seconds(0)))
     ///     .aggregate(|| 100, |_, n, sum| sum + n)
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// for (n, time) in [(1i64, 1), (2, 9), (3, 10)] {
     ///     driver.pipe_at("in", "a".to_owned(), n, time)?;
@@ -296,8 +290,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .aggregate_with(|| 0, |_, n, sum| sum + n, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -334,8 +327,8 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_aggregate_with(|| 0, add, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), 1i64, 0)?;
     /// driver.pipe_at("in", "a".to_owned(), 2i64, 5000)?;
@@ -410,8 +403,8 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
     ///     .windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)))
     ///     .try_reduce_opt_with(add, "sums")
     ///     .to_stream()
-    ///     .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(0)))
-    ///     .to("out");
+    ///     .map_values(|n| n.unwrap_or(0))
+    ///     .to_keyed_by("out", |w| format!("{}@{}", w.key, w.window.start));
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe_at("in", "a".to_owned(), Some(1i64), 0)?;
     /// driver.pipe_at("in", "a".to_owned(), Some(2i64), 5000)?;
