@@ -1,12 +1,16 @@
 //! The definitions of `count`, `reduce` and `aggregate`, which a grouped stream shares with its windowed forms.
 use std::sync::Arc;
 
+use super::window_kind::WindowKind;
 use crate::{
     engine::BoxError,
-    operators::fold::Fold,
+    operators::{fold::Fold, stream_aggregate::stream_aggregate},
     options::Materialized,
     serde::{I64Serde, SharedSerde},
-    topology::BuilderRef,
+    stream::maybe_omitted,
+    table::output::{RowsPlan, WindowPlan},
+    topology::{BuilderRef, Declared},
+    window::Emission,
 };
 
 const AGGREGATE: &str = "KSTREAM-AGGREGATE-";
@@ -18,14 +22,38 @@ pub(super) struct Aggregation<K, V, A> {
     pub(super) prefix: &'static str,
     /// The serde of the result, if the aggregation implies one.
     pub(super) value: Option<SharedSerde<A>>,
+    pub(super) without_values: Option<WithoutValues<K, V, A>>,
 }
+
+/// Declares the variant of a count whose input may lack values. These are pointers, so that an application compiles only
+/// the variants of its own counts.
+pub(super) enum WithoutValues<K, V, A> {
+    Plain(PlainVariant<K, V, A>),
+    Windowed(WindowedVariant<K, V, A>),
+}
+
+type PlainVariant<K, V, A> = fn(Option<SharedSerde<V>>, RowsPlan<K, A>, bool) -> Declared;
+type WindowedVariant<K, V, A> = fn(&WindowKind<K, A>, Option<SharedSerde<V>>, WindowPlan<K, A>, Emission) -> Declared;
 
 impl<K: 'static, V: 'static> Aggregation<K, V, i64> {
     pub(super) fn count() -> Self {
+        Self::counting(WithoutValues::Plain(|null_check, plan, send_old| {
+            stream_aggregate(Fold::count(), null_check.map(maybe_omitted), plan, send_old)
+        }))
+    }
+
+    pub(super) fn windowed_count() -> Self {
+        Self::counting(WithoutValues::Windowed(|window_kind, null_check, plan, emission| {
+            window_kind.operator(null_check.map(maybe_omitted), Fold::count(), plan, emission)
+        }))
+    }
+
+    fn counting(without_values: WithoutValues<K, V, i64>) -> Self {
         Self {
             fold: Fold::count(),
             prefix: AGGREGATE,
             value: Some(Arc::new(I64Serde)),
+            without_values: Some(without_values),
         }
     }
 }
@@ -36,6 +64,7 @@ impl<K: 'static, V: 'static, A: 'static> Aggregation<K, V, A> {
             fold,
             prefix: REDUCE,
             value,
+            without_values: None,
         }
     }
 
@@ -47,6 +76,7 @@ impl<K: 'static, V: 'static, A: 'static> Aggregation<K, V, A> {
             fold: Fold::aggregate(initial, f),
             prefix: AGGREGATE,
             value: None,
+            without_values: None,
         }
     }
 }

@@ -15,3 +15,13 @@ pub(super) fn operator_node(name: Arc<str>, (store, make): StoreAndFactory) -> G
     };
     GraphNode::new(name, Step::Other, write)
 }
+
+/// Adds the variant of a count whose input may lack values.
+pub(super) fn with_variant(node: GraphNode, variant: Box<dyn Fn() -> Declared>) -> GraphNode {
+    let write_operator = node.write;
+    let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+        write_operator(name, parents, writer);
+        writer.without_values.counts.insert(name.clone(), variant().1);
+    };
+    GraphNode::new(node.name, node.step, write)
+}

@@ -167,7 +167,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     #[track_caller]
     fn add_count(&self, materialized: Materialized<K, i64>) -> KTable<Windowed<K>, i64> {
         let merge = merger(|_: &K, one: i64, two| Ok::<_, BoxError>(Some(one.wrapping_add(two))));
-        self.add(Aggregation::count(), merge, materialized)
+        self.add(Aggregation::windowed_count(), merge, materialized)
     }
     /// Combines the values of each session, starting from the first value.
     ///

@@ -16,13 +16,13 @@ use crate::{
     serde::SharedSerde,
     stream::KStream,
     table::{KTable, PlannedStore, view::StoredView},
-    topology::{Builder, GraphId},
+    topology::{Builder, Declared, GraphId},
     window::{EmitStrategy, Windowed},
 };
 
 use super::{
-    aggregation::{Aggregation, skip_count_index},
-    operator_node::{StoreAndFactory, operator_node},
+    aggregation::{Aggregation, WithoutValues, skip_count_index},
+    operator_node::{StoreAndFactory, operator_node, with_variant},
     window_kind::{TimeWindowKind, WindowKind, WindowedTable},
 };
 
@@ -472,7 +472,12 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
 
     #[track_caller]
     fn add<A: 'static>(&self, aggregation: Aggregation<K, V, A>, materialized: Materialized<K, A>) -> KTable<K, A> {
-        let Aggregation { fold, prefix, value } = aggregation;
+        let Aggregation {
+            fold,
+            prefix,
+            value,
+            without_values,
+        } = aggregation;
         let key = self.key_serde();
         let (name, PlannedStore { plan, store }) = {
             let mut builder = self.stream.builder.borrow_mut();
@@ -486,8 +491,13 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         self.builder()
             .borrow_mut()
             .check_not_always_null(&name, null_check.as_ref());
+        let mut variant: Option<Box<dyn Fn() -> Declared>> = None;
+        if let Some(WithoutValues::Plain(make)) = without_values {
+            let (null_check, plan, send_old) = (null_check.clone(), plan.clone(), send_old.clone());
+            variant = Some(Box::new(move || make(null_check.clone(), plan.clone(), send_old.get())));
+        }
         let make = move || stream_aggregate(fold.clone(), null_check.clone(), plan.clone(), send_old.get());
-        let (parent, node) = self.add_node(&name, (store, Box::new(make)), None);
+        let (parent, node) = self.add_node(&name, (store, Box::new(make)), variant, None);
         view.into_table(&self.stream.builder, (node, name), parent.sources, materialized.name)
     }
 
@@ -496,7 +506,12 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub(super) fn add_windowed<A: 'static>(
         &self,
         window_kind: (WindowKind<K, A>, EmitStrategy),
-        Aggregation { fold, prefix, value }: Aggregation<K, V, A>,
+        Aggregation {
+            fold,
+            prefix,
+            value,
+            without_values,
+        }: Aggregation<K, V, A>,
         materialized: &Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
         let key = self.key_serde();
@@ -514,10 +529,17 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         self.builder()
             .borrow_mut()
             .check_not_always_null(&name, null_check.as_ref().filter(|_| drops_nulls));
+        let mut variant = None;
+        // The stream of late records needs their values.
+        if let (Some(WithoutValues::Windowed(make)), None) = (without_values, self.late.get()) {
+            let null_check = null_check.clone();
+            let make = move |kind: &_, plan, emission| make(kind, null_check.clone(), plan, emission);
+            variant = Some(table.operator(make).1);
+        }
         let store_and_factory = table.operator(move |window_kind, plan, emission| {
             window_kind.operator(null_check.clone(), fold.clone(), plan, emission)
         });
-        let (parent, node) = self.add_node(&name, store_and_factory, Some(table.grace_ms()));
+        let (parent, node) = self.add_node(&name, store_and_factory, variant, Some(table.grace_ms()));
         if let Some(late) = self.late.take() {
             connect_late(&mut self.stream.builder.borrow_mut(), node, late, &parent.sources);
         }
@@ -530,10 +552,14 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         &self,
         name: &Arc<str>,
         store_and_factory: StoreAndFactory,
+        without_values: Option<Box<dyn Fn() -> Declared>>,
         grace_ms: Option<i64>,
     ) -> (KStream<K, V>, GraphId) {
         let parent = self.partitioned(&store_and_factory.0.spec.name);
         let mut node = operator_node(name.clone(), store_and_factory);
+        if let Some(variant) = without_values {
+            node = with_variant(node, variant);
+        }
         node.grace_ms = grace_ms;
         let mut builder = self.stream.builder.borrow_mut();
         let node = builder.add_node(&[parent.node], node);

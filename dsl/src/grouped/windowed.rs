@@ -123,7 +123,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
-        self.add(Aggregation::count(), Materialized::new())
+        self.add(Aggregation::windowed_count(), Materialized::new())
     }
     /// Like [`count`](Self::count), with options.
     ///
@@ -155,7 +155,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         if matches!(self.window_kind, TimeWindowKind::Aligned(_)) {
             skip_count_index(self.grouped.builder(), &materialized);
         }
-        self.add(Aggregation::count(), materialized)
+        self.add(Aggregation::windowed_count(), materialized)
     }
 
     /// Combines the values of each key and window, starting from the first value.

@@ -3,11 +3,11 @@ use std::{collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
 
 use super::carried::{Carrier, RecordSerdes, SendBranch};
 use crate::{
-    engine::{Children, DropReason, NodeFactory, ProcessResult, Receiver, Record, TaskContext, port},
+    engine::{Children, DropReason, NodeFactory, ProcessResult, Receiver, Record, SourceFactory, TaskContext, port},
     serde::{BytesSerde, CheckedSerde, OptionSerde, SharedSerde},
     stream::{
-        KStream, Partitioner, Relay, Repartitioned, SinkOptions, TimestampExtractor, factory, sink_factory,
-        source_factory, source_factory_without_key_bytes,
+        KStream, Partitioner, Relay, Repartitioned, SinkOptions, TimestampExtractor, factory, maybe_omitted,
+        needing_values, sink_factory, source_factory, source_factory_without_key_bytes,
     },
     topology::{
         Builder, GraphId, GraphNode, InternalTopic, MergeRepartition, Operator, RepartitionRole, SinkTarget, Step,
@@ -183,12 +183,24 @@ fn write_topic<K: 'static, V: 'static>(
             }
             None => plan.kind,
         };
-        let factory = if plan.forwards_key_bytes {
-            source_factory(key, value, TimestampExtractor::Record)
-        } else {
-            source_factory_without_key_bytes(key, value)
-        };
+        let mut factory = reader(key.clone(), value.clone(), plan.forwards_key_bytes);
+        if writer.event_time.exact {
+            let variant = reader(key, maybe_omitted(value), plan.forwards_key_bytes);
+            writer.without_values.sources.insert(source.clone(), variant);
+            factory = needing_values(factory);
+        }
         writer.add_reader(source, topic.clone(), kind, factory);
+    }
+}
+
+fn reader<K: 'static, V: 'static>(
+    key: SharedSerde<K>,
+    value: SharedSerde<V>,
+    forwards_key_bytes: bool,
+) -> Arc<dyn SourceFactory> {
+    match forwards_key_bytes {
+        true => source_factory(key, value, TimestampExtractor::Record),
+        false => source_factory_without_key_bytes(key, value),
     }
 }
 

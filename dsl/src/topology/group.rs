@@ -31,16 +31,19 @@ pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology
     let description = describe::describe(&writer.nodes, &checked.groups);
     let fingerprint = fingerprint::fingerprint(&description, &subtopologies);
     let analysis = super::Analysis::new(&mut writer, &mut subtopologies, checked);
+    let counted_sources = super::counted_topics::select(&mut writer);
     let warnings = writer.warnings();
     Topology {
         merges: Arc::default(),
         by_input_key: Vec::new(),
         version: None,
         input_key_holders: Vec::new(),
+        topics_without_values: Default::default(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(StoreBuilder::define).collect(),
             java_copartitions: java_copartitions(&writer),
             analysis,
+            counted_sources,
             history: writer.history,
             request_plan: Arc::new(writer.request_plan),
             nodes: writer.nodes,

@@ -98,18 +98,17 @@ fn assemble(
         let children = children.filter_map(|n| Some((data.nodes[n].name.clone(), ports[n].as_ref()?)));
         let topic = node.sink_topic();
         let sink = sink_topics.iter().position(|known| Some(known) == topic);
+        let is_only_user = |store: &Arc<str>| store_users(&data.nodes, store).count() == 1;
         let mut scope = NodeScope {
             name: &node.name,
             context: &context,
             children: children.collect(),
             stores: &node.stores,
-            owns_stores: node
-                .stores
-                .iter()
-                .all(|store| store_users(&data.nodes, store).count() == 1),
+            owns_stores: node.stores.iter().all(is_only_user),
             is_backfilling,
             sink: sink.and_then(|n| u32::try_from(n).ok()).map(SinkIndex),
             writes_internal_topic: matches!(topic, Some(TopicRef::Internal(_))),
+            omits_values: topic.is_some_and(|topic| topology.omits_values(topic, &application_id, context.handlers())),
             sink_topic: topic.map(|topic| topic.full_name(&application_id).into()),
             by_input_key: &topology.by_input_key,
             repartition_topics: data.analysis.repartition_topics(),

@@ -7,6 +7,7 @@ mod call_site;
 #[doc(hidden)]
 pub mod changes;
 mod config;
+mod counted_topics;
 pub(crate) mod derivation;
 mod describe;
 pub(crate) mod direct_branches;
@@ -138,6 +139,8 @@ pub(crate) struct TopologyData {
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
     pub(crate) analysis: Analysis,
+    /// The sources of the repartition topics that feed only counts.
+    pub(crate) counted_sources: Vec<usize>,
     pub(crate) history: HistoryPlan,
     /// The nodes that can delay a request or send it to another task, before it reaches `reply`; see `requests.rs`.
     pub(crate) request_plan: Arc<crate::engine::requests::RequestPlan>,
@@ -162,6 +165,8 @@ pub struct Topology {
     by_input_key: Vec<Arc<str>>,
     /// The sub-topologies whose stores hold keys in the encoding of the input.
     input_key_holders: Vec<u32>,
+    /// The full names of the repartition topics whose writers may omit values.
+    topics_without_values: std::collections::BTreeSet<String>,
     version: Option<Arc<journal::VersionPlan>>,
 }
 const _: () = {

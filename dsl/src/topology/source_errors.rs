@@ -14,7 +14,7 @@ pub(super) fn own_errors(node: &Node) -> Option<&SourceErrors> {
 
 /// Returns the settings of the only source whose records reach a node. In an exact topology there may be several sources
 /// with the same settings. Repartition topics are not sources.
-fn inherited_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> {
+pub(super) fn inherited_errors(data: &TopologyData, index: usize) -> Option<&SourceErrors> {
     let (nodes, upstream) = (&data.nodes, with_upstream(&data.nodes, index).into_iter());
     let mut origins = upstream
         .filter(|n| parents(nodes, *n).is_empty())

@@ -83,6 +83,7 @@ pub(crate) struct TopologyWriter {
     /// Like `added_sources`, for sub-topologies that are numbered after those.
     pub(crate) last_sources: Vec<Arc<str>>,
     pub(super) choices: super::search::Choices,
+    pub(crate) without_values: super::counted_topics::WithoutValues,
     /// The factory of each source as it was added, before the checks of requests have wrapped it.
     pub(super) declared_sources: HashMap<Arc<str>, Source>,
     /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.

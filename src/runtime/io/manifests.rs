@@ -27,7 +27,7 @@ use crate::{
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(in crate::runtime) enum StoredManifest {
-    Manifest(Manifest),
+    Manifest(Box<Manifest>),
     Nothing,
     /// The principal may not read the topic.
     Forbidden,
@@ -61,7 +61,7 @@ impl ManifestReader {
             Ok(()) => Ok(self
                 .current
                 .take()
-                .map_or(StoredManifest::Nothing, StoredManifest::Manifest)),
+                .map_or(StoredManifest::Nothing, |last| StoredManifest::Manifest(Box::new(last)))),
             Err(failure) if failure.has_code(&AUTHORIZATION_ERRORS) => Ok(StoredManifest::Forbidden),
             Err(failure) => {
                 if matches!(failure, Failure::Retriable(_)) {

@@ -57,7 +57,10 @@ use crate::{
             Topology,
             calls::{CallRuntime, Spawn},
         },
-        topology::{changes::manifest_of, manifest::Exposure},
+        topology::{
+            changes::{manifest_of, omit_values},
+            manifest::Exposure,
+        },
     },
     error::{Error, ErrorKind, Result},
     metrics::counters::Metrics,
@@ -88,7 +91,7 @@ impl Startup {
         self.move_state(timer, admin, false).await?;
         let cluster = self.cluster.clone();
         let mut choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;
-        let (config, (plan, recorded)) = loop {
+        let (config, (mut plan, recorded)) = loop {
             let config = choice.configure(&self.config, !patterns.is_empty())?;
             let deployed = self
                 .deploy(&mut Session::new(timer, &*cluster, admin, &config)?, version.as_ref())
@@ -104,6 +107,7 @@ impl Startup {
             let mut session = Session::new(timer, &*cluster, admin, &config)?;
             session.retry(async |session| version.apply(session).await).await?;
         }
+        omit_values(&mut plan.topology, recorded.topics_without_values);
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             completeness: Arc::new(self.completeness(timer, &plan, recorded.unrepaired, version.as_ref())),

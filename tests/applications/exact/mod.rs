@@ -4,6 +4,7 @@ mod advice;
 mod backlog;
 mod broker_time;
 mod chains;
+mod counted_topics;
 mod custom_windows;
 mod cycles;
 mod deduplication;

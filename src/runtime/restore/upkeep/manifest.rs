@@ -10,7 +10,7 @@ use crate::{
     dsl::{
         engine::repeats,
         topology::{
-            changes::manifest_of,
+            changes::{manifest_of, topics_without_values},
             manifest::{Manifest, compare},
         },
     },
@@ -64,7 +64,10 @@ impl ManifestCheck {
 
     fn conflict(&self, current: &Manifest) -> Option<Error> {
         let b = &self.blueprint;
-        let own = || manifest_of(&b.topology, &b.config.application_id);
+        let own = || Manifest {
+            topics_without_values: topics_without_values(&b.topology).clone(),
+            ..manifest_of(&b.topology, &b.config.application_id)
+        };
         let message = if current.generation > b.generation {
             let own = own();
             let changes = compare(&own, current);
@@ -72,7 +75,7 @@ impl ManifestCheck {
                 "another version has been deployed meanwhile: {}",
                 non_rolling_change(&own, current, &changes)?.what
             )
-        } else if self.writer.is_some() && !current.agrees_with(&own()) {
+        } else if self.writer.is_some() && !(current.agrees_with(&own()) && own().agrees_with(current)) {
             "another version has recorded its manifest first".to_owned()
         } else {
             return None;

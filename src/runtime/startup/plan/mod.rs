@@ -78,6 +78,8 @@ pub(super) struct Plan {
     pub(super) assumes_no_other_version: bool,
     /// Whether the stored manifest allows the compact format of offset metadata.
     pub(super) reads_compact_offsets: bool,
+    /// See `Manifest::topics_without_values`.
+    pub(super) topics_without_values: BTreeSet<String>,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     /// See `Manifest::whole_since`.
@@ -108,6 +110,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         assumes_no_other_version: false,
         reads_compact_offsets: false,
+        topics_without_values: BTreeSet::new(),
         generation: 0,
         whole_since: BTreeMap::new(),
         topics: Vec::new(),

@@ -1,5 +1,7 @@
 //! Plans the next manifest.
 
+use std::collections::BTreeSet;
+
 use super::{Action, Plan, review::Review, risks::input_offset_sum};
 use crate::{
     dsl::topology::manifest::{self, Retired},
@@ -15,6 +17,7 @@ use crate::{
 pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
     (plan.generation, plan.reads_compact_offsets) = (old.generation, old.reads_compact_offsets);
+    plan.topics_without_values = &old.topics_without_values & &new.topics_without_values;
     let found = facts.whole_since.clone().ok_or(Unknown::WholeSince)?;
     plan.whole_since = found.times;
     plan.warnings.extend(found.losses);
@@ -45,6 +48,8 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     manifest.generation = old.generation.saturating_add(1);
     (manifest.whole_since, manifest.exposures) = (plan.whole_since.clone(), plan.exposures.clone());
     manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
+    plan.topics_without_values.extend(added_counted_topics(review)?);
+    manifest.topics_without_values = plan.topics_without_values.clone();
     for (name, store) in old.stores.clone() {
         if store.changelog.is_some() && !new.stores.contains_key(&name) {
             let offsets = input_offset_sum(facts, &store)?;
@@ -69,6 +74,14 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
         awaits_tasks: may_be_rejected && cx.config.group.is_classic(),
     });
     Ok(())
+}
+
+/// Returns the topics that feed only counts, and that no version has used yet. Any other topic keeps its values, because
+/// an earlier release may still read it, or may come back in a rollback.
+fn added_counted_topics(review: &Review<'_>) -> Known<BTreeSet<String>> {
+    let knows_old_topics = review.has_manifest() || !has_processed(review.cx.facts.offsets()?.values());
+    let added = (review.new.topics_without_values).difference(&review.old.repartition_topics);
+    Ok(added.filter(|_| knows_old_topics).cloned().collect())
 }
 
 /// Returns whether the compact format of offset metadata may be enabled. Earlier releases cannot read it. Such a

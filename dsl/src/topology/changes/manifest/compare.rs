@@ -132,8 +132,24 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight_verdict()) {
         changes.extend(upstream_hold_change(old, new));
     }
+    changes.extend(needed_values(old, new));
     changes.extend(builder_change(old, new));
     changes
+}
+
+/// Finds the topics that fed only counts, and now feed an operator that reads values.
+fn needed_values<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item = Change> + 'a {
+    let topics = old.topics_without_values.difference(&new.topics_without_values);
+    let kept = topics.filter(|topic| new.repartition_topics.contains(*topic));
+    kept.map(|topic| Change {
+        name: topic.clone(),
+        what: format!("the topic {topic} fed only counts, and now needs values"),
+        verdict: rejected(
+            Risk::UnreadRecords,
+            "its unprocessed records have no values",
+            "stop the input and let the previous version process them",
+        ),
+    })
 }
 
 /// The topics and stores that differ between the builders have their own verdicts.

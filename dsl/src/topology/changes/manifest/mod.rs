@@ -38,6 +38,9 @@ pub struct Manifest {
     pub generation: u64,
     pub stores: BTreeMap<String, Store>,
     pub repartition_topics: BTreeSet<String>,
+    /// The repartition topics that feed only counts. A stored manifest lists those whose records may lack values.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub topics_without_values: BTreeSet<String>,
     /// Whether the topology has `EventTime::ordered`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
@@ -195,10 +198,11 @@ impl Manifest {
         }
     }
 
-    /// Whether both describe the same stores and topics.
+    /// Whether both describe the same stores and topics, and `other` needs no value that this version may omit.
     pub fn agrees_with(&self, other: &Self) -> bool {
         self.stores == other.stores
             && self.repartition_topics == other.repartition_topics
+            && self.topics_without_values.is_subset(&other.topics_without_values)
             && self.history == other.history
             && self.exact == other.exact
     }

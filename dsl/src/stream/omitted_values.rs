@@ -1,0 +1,93 @@
+//! The placeholder that a record has instead of its value, in a repartition topic that feeds only counts.
+//!
+//! A null value stays null, because some counts drop it. `topology/counted_topics.rs` says which topics omit values.
+use std::{rc::Rc, sync::Arc};
+
+use millstream_state::Headers;
+
+use crate::{
+    engine::{
+        NodeScope, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource,
+        exact::rejection,
+    },
+    serde::{Serde, SerdeContext, SerdeError, SharedSerde},
+};
+
+/// This is neither text, JSON, MessagePack nor a number, so an earlier release cannot mistake it for such a value.
+const PLACEHOLDER: &[u8] = b"\xc1count";
+
+const LACKS_VALUE: &str = "the record has no value, because it was written when its topic fed only counts; stop all \
+    instances, let the previous version process the topic, and then deploy this one";
+
+/// Returns what is sent instead of a value.
+pub(super) fn omit(value: &[u8]) -> &[u8] {
+    match value.len() > PLACEHOLDER.len() {
+        true => PLACEHOLDER,
+        false => value,
+    }
+}
+
+/// Reads the placeholder as `None`, and any other value with the serde that it wraps.
+struct MaybeOmitted<V>(SharedSerde<V>);
+
+pub(crate) fn maybe_omitted<V: 'static>(serde: SharedSerde<V>) -> SharedSerde<Option<V>> {
+    Arc::new(MaybeOmitted(serde))
+}
+
+impl<V> Serde<Option<V>> for MaybeOmitted<V> {
+    fn serialize(&self, value: &Option<V>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        match value {
+            Some(value) => self.0.serialize(value, out)?,
+            None => out.extend_from_slice(PLACEHOLDER),
+        }
+        Ok(())
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<Option<V>, SerdeError> {
+        (bytes != PLACEHOLDER).then(|| self.0.deserialize(bytes)).transpose()
+    }
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<Option<V>>,
+    ) -> Result<(), SerdeError> {
+        if bytes == PLACEHOLDER {
+            *value = Some(None);
+            return Ok(());
+        }
+        self.0.deserialize_at(bytes, context, value.get_or_insert_default())
+    }
+    fn is_null(&self, value: &Option<V>) -> bool {
+        value.as_ref().is_some_and(|value| self.0.is_null(value))
+    }
+    fn null(&self) -> Option<Option<V>> {
+        self.0.null().map(Some)
+    }
+}
+
+struct NeedsValues {
+    name: Arc<str>,
+    source: Rc<dyn SourcePort>,
+}
+
+impl SourceWrapper for NeedsValues {
+    fn inner(&self) -> &dyn SourcePort {
+        &*self.source
+    }
+    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        match raw.value == Some(PLACEHOLDER) {
+            true => Err(rejection(&self.name, LACKS_VALUE.to_owned())),
+            false => self.source.process(cx, raw, timestamp, headers),
+        }
+    }
+}
+
+/// Makes a source stop at a placeholder, whatever its serde and its handler. Start-up prevents that, unless the manifest
+/// is lost or its verdict is overridden.
+pub(crate) fn needing_values(source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+    Arc::new(move |scope: &mut NodeScope<'_>| {
+        let (name, source) = (scope.name().clone(), source.instantiate(scope)?);
+        let checked: Rc<dyn SourcePort> = Rc::new(WrappedSource(NeedsValues { name, source }));
+        Ok(checked)
+    })
+}

@@ -1,0 +1,210 @@
+//! A repartition topic that feeds only counts has no values, and no deployment loses a count through that.
+use millstream::{ErrorKind, TopologyChanges, prelude::*, unstamped};
+
+use super::{
+    backlog::{Input, Output, on_driver, read, record, write},
+    implied::exact,
+};
+use crate::support::{assert_error, site::TestEnv};
+
+const TOPIC: &str = "shop-ordered-pages-repartition";
+const MANIFEST: &str = "shop-millstream-manifest";
+const VALUE_BYTES: usize = 300;
+/// What a record has instead of its value.
+const OMITTED: &[u8] = b"\xc1count";
+
+type Pages = KGroupedStream<String, Option<String>>;
+
+/// Every tenth click becomes a null value.
+fn clicks(numbers: std::ops::Range<i64>) -> Input {
+    let click = |n| record("in", n, &format!("{:x<VALUE_BYTES$}", n % 10), n * 100);
+    numbers.map(click).collect()
+}
+
+fn pages_of(builder: &StreamsBuilder, source: Consumed<String, String>) -> Pages {
+    let clicks = builder.stream(source);
+    let page = |user: &String, click: &String| {
+        let value = Some(click.clone()).filter(|click| !click.starts_with('0'));
+        (format!("page{}", user.len()), value)
+    };
+    clicks.map(page).group_by_key_with(Grouped::named("pages"))
+}
+
+fn pages(builder: &StreamsBuilder) -> Pages {
+    pages_of(builder, Consumed::topic("in"))
+}
+
+fn publish<K: 'static>(counts: &KTable<K, i64>, key: fn(&K) -> String) {
+    let texts = counts.to_stream().map(move |k, n| (key(k), format!("{n:?}")));
+    texts.to("out");
+}
+
+fn count(pages: &Pages) {
+    publish(&pages.count_with("views"), String::clone);
+}
+
+/// Has the stores and topics of [`count`].
+fn count_by_value(pages: &Pages) {
+    let add = |_: &String, click: &Option<String>, n| n + i64::from(click.as_ref().unwrap().len() == VALUE_BYTES);
+    publish(&pages.aggregate_with(|| 0_i64, add, "views"), String::clone);
+}
+
+fn env() -> TestEnv {
+    let mut env = TestEnv::new(&["in", "out"], 2);
+    env.deadline += seconds(120);
+    env
+}
+
+fn app(env: &TestEnv) -> KafkaStreamsBuilder {
+    env.app().repartition_purge_interval(hours(1))
+}
+
+async fn run(env: &TestEnv, topology: &Topology, input: &Input) -> Output {
+    write(env, input);
+    env.run_as(app(env), topology.clone()).await.unwrap();
+    read(env, "out")
+}
+
+/// Returns the number of records with a whole value, and the number of those whose value is omitted.
+fn sent(env: &TestEnv, topic: &str) -> (usize, usize) {
+    let records = env.cluster.read(topic, OptionSerde::new(BytesSerde), BytesSerde);
+    let records: Vec<(Option<Vec<u8>>, Vec<u8>)> = records.unwrap();
+    let values = || records.iter().filter_map(|(_, value)| unstamped(value));
+    let whole = values().filter(|value| value.len() == VALUE_BYTES).count();
+    (whole, values().filter(|value| *value == OMITTED).count())
+}
+
+fn leave_unread(env: &TestEnv) {
+    let record = [("page1".to_owned(), OMITTED.to_vec())];
+    env.cluster.write(TOPIC, StringSerde, BytesSerde, record).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_count_has_the_results_of_the_driver_without_values() {
+    let counts: [fn(&Pages); 4] = [
+        count,
+        |pages| {
+            let windows = pages.windowed_by(TimeWindows::of(seconds(1)).grace(seconds(0)));
+            publish(&windows.count(), ToString::to_string);
+        },
+        |pages| {
+            let windows = pages.windowed_by(SlidingWindows::of(millis(350)).grace(seconds(0)));
+            publish(&windows.count(), ToString::to_string);
+        },
+        |pages| {
+            let windows = pages.windowed_by(SessionWindows::of(millis(150)).grace(seconds(0)));
+            publish(&windows.count(), ToString::to_string);
+        },
+    ];
+    for count in counts {
+        let (env, topology, input) = (env(), exact(|b| count(&pages(b))), clicks(0..50));
+        assert_eq!(run(&env, &topology, &input).await, on_driver(&topology, &input));
+        assert_eq!(sent(&env, TOPIC), (0, 45));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_are_sent_if_an_operator_a_handler_or_kafka_streams_may_read_them() {
+    let shared = exact(|b| {
+        let pages = pages(b);
+        count(&pages);
+        drop(pages.reduce_with(|_, last| last.clone(), "last"));
+    });
+    let late = exact(|b| {
+        let pages = pages(b);
+        pages.late("late").to("out");
+        let windows = pages.windowed_by(TimeWindows::of(seconds(1)).grace(seconds(0)));
+        drop(windows.count());
+    });
+    let skipping = exact(|b| count(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
+    let compatible = crate::support::site::topology(|b| count(&pages(b)));
+    let cases = [
+        (shared, TOPIC),
+        (late, TOPIC),
+        (skipping, TOPIC),
+        (compatible, "shop-pages-repartition"),
+    ];
+    for (topology, topic) in cases {
+        let env = env();
+        write(&env, &clicks(1..10));
+        env.run_as(app(&env), topology).await.unwrap();
+        assert_eq!(sent(&env, topic), (9, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_an_earlier_release_has_recorded_keeps_its_values() {
+    let (env, topology) = (env(), exact(|b| count(&pages(b))));
+    run(&env, &topology, &clicks(1..10)).await;
+    let manifests = env.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap();
+    let entry = format!(r#""topics_without_values":["{TOPIC}"],"#);
+    let (_, last): &(String, String) = manifests.last().unwrap();
+    assert!(last.starts_with(r#"{"version":1,"#) && last.contains(&entry), "{last}");
+    let earlier = (last.replace(&entry, "")).replace(r#""generation":1"#, r#""generation":2"#);
+    (env.cluster
+        .write(MANIFEST, StringSerde, StringSerde, [("2", &*earlier)]))
+    .unwrap();
+
+    // Neither a restart nor a deployment that records a manifest rules out the return of that release.
+    run(&env, &topology, &clicks(11..20)).await;
+    let extended = exact(|b| {
+        let pages = pages(b);
+        count(&pages);
+        drop(pages.count_with("more"));
+    });
+    let output = run(&env, &extended, &clicks(21..30)).await;
+    assert_eq!(output["page2"].last().unwrap(), "Some(18)");
+    assert_eq!(sent(&env, TOPIC), (18, 9));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_a_deployment_adds_has_no_values() {
+    let env = env();
+    let copy = |b: &StreamsBuilder| drop(b.table_with::<String, String>("other", Materialized::named("other")));
+    env.cluster.create_topics(&["other"], 2).unwrap();
+    run(&env, &exact(copy), &Input::new()).await;
+    let topology = exact(|b| {
+        copy(b);
+        count(&pages(b));
+    });
+    run(&env, &topology, &clicks(1..10)).await;
+    run(&env, &topology, &clicks(11..20)).await;
+    assert_eq!(sent(&env, TOPIC), (0, 18));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_that_needs_values_starts_only_after_the_records_without_them_are_counted() {
+    let env = env();
+    let (old, new) = (exact(|b| count(&pages(b))), exact(|b| count_by_value(&pages(b))));
+    run(&env, &old, &clicks(1..4)).await;
+    let running = env.start(app(&env), old.clone()).await;
+    running.until_running(env.time_left()).await.unwrap();
+    let plan = app(&env).dry_run_on(env.cluster.clone(), new.clone()).await;
+    assert!(plan.unwrap().requires_stop());
+    env.close(running).await.unwrap();
+
+    leave_unread(&env);
+    let error = env.run_as(app(&env), new.clone()).await.unwrap_err();
+    assert_error(&error, ErrorKind::TopologyChanged, "have no values");
+    run(&env, &old, &Input::new()).await;
+    let output = run(&env, &new, &clicks(4..7)).await;
+    assert_eq!(output["page1"].last().unwrap(), "Some(7)");
+
+    // The way back needs no stop, so the values stay.
+    let output = run(&env, &old, &clicks(7..10)).await;
+    assert_eq!(output["page1"].last().unwrap(), "Some(10)");
+    assert_eq!(sent(&env, TOPIC), (6, 4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_handler_skips_a_record_that_lacks_a_needed_value() {
+    let (env, old) = (env(), exact(|b| count(&pages(b))));
+    run(&env, &old, &clicks(1..4)).await;
+    leave_unread(&env);
+    let new = exact(|b| count_by_value(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
+    let forced = app(&env).topology_changes(TopologyChanges::Always);
+    let error = env.run_as(forced, new).await.unwrap_err();
+    assert!(error.to_string().contains("has no value"), "{error}");
+    let output = run(&env, &old, &Input::new()).await;
+    assert_eq!(output["page1"].last().unwrap(), "Some(4)");
+}
