@@ -19,6 +19,7 @@ pub(super) fn graph_options(part: GraphPart<'_>, now_ms: i64) -> GraphOptions<'_
         part,
         tracks_effects: !matches!(part, GraphPart::Source(_)),
         keeps_decoded: false,
+        merges_updates: false,
         prevents_late_results: true,
         complete_until: None,
         call_clock_ms: None,

@@ -44,6 +44,7 @@ const GRAPH_OPTIONS: GraphOptions<'_> = GraphOptions {
     part: GraphPart::All,
     tracks_effects: false,
     keeps_decoded: false,
+    merges_updates: false,
     prevents_late_results: false,
     complete_until: None,
     call_clock_ms: None,

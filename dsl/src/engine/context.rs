@@ -69,6 +69,8 @@ pub struct TaskContext {
     pub(crate) marks: super::marks::Marks,
     pub(crate) encoded: super::encoded::EncodedJson,
     pub(super) keeps_decoded: Cell<bool>,
+    /// See `GraphOptions::merges_updates`.
+    pub(crate) merges_updates: Cell<bool>,
 }
 millstream_record::opaque_debug!(TaskContext);
 
@@ -113,6 +115,7 @@ impl TaskContext {
             marks: super::marks::Marks::default(),
             encoded: super::encoded::EncodedJson::default(),
             keeps_decoded: Cell::new(false),
+            merges_updates: Cell::new(false),
         }
     }
 

@@ -12,6 +12,8 @@ pub(crate) struct ExactRules {
     pub(crate) refuses_missing_history: bool,
     /// The nodes that write, read or store the updates that one part of a table operator sends to another.
     pub(crate) table_update_nodes: Vec<Arc<str>>,
+    /// The stores with a record cache whose updates go only to topics, and that no other operator reads.
+    pub(crate) only_written: Vec<Arc<str>>,
     /// The stores of versioned global tables, which a processor must not read.
     pub(crate) refused_stores: Vec<Arc<str>>,
     pub(crate) refused_topics: Vec<RefusedTopic>,

@@ -114,6 +114,7 @@ pub(crate) type Hook = Box<dyn Fn(&TaskContext) -> ProcessResult>;
 pub(crate) struct Hooks {
     pub(crate) init: Vec<Hook>,
     pub(crate) flush: Vec<Hook>,
+    pub(crate) before_promise: Vec<Hook>,
     pub(crate) acknowledged: Vec<super::acknowledged::AcknowledgedHook>,
     pub(crate) holder: Option<Rc<dyn super::poll::AsyncOperator>>,
     pub(crate) caches: Vec<super::TableCache>,
@@ -218,6 +219,10 @@ impl NodeScope<'_> {
     /// Calls `f` before every commit, in topology order, to flush the operator's cache.
     pub fn on_flush(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
         self.hooks.flush.push(Box::new(f));
+    }
+    /// Calls `f` before the task promises that it will send no lower stamp to its repartition topics.
+    pub(crate) fn before_promise(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
+        self.hooks.before_promise.push(Box::new(f));
     }
     /// Calls `f` when the task closes, in topology order.
     pub fn on_close(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {

@@ -267,6 +267,10 @@ impl TaskGraph {
     pub fn deadlines(&self) -> &Deadlines {
         &self.context.deadlines
     }
+    /// Sends what operators have kept for a repartition topic, which a promise must not overtake.
+    pub fn before_promise(&self) -> ProcessResult {
+        self.hooks.before_promise.iter().try_for_each(|f| f(&self.context))
+    }
     /// Whether an emission was interrupted, so that `Clocks::advance_time` has to come before the next record.
     #[inline]
     pub fn is_emitting(&self) -> bool {

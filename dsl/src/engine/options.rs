@@ -34,6 +34,8 @@ pub struct GraphOptions<'a> {
     /// Lets aggregations keep their cached aggregates deserialized. The caller must then call `flush_caches` before it
     /// reads a store, and must close the graph when it discards the uncommitted writes of the stores.
     pub keeps_decoded: bool,
+    /// Lets `top_n` send only the last list of a group. The caller must then call `before_promise` before it promises a stamp.
+    pub merges_updates: bool,
     /// Disables the emit interval if held results go to a repartition topic or to another timed operator. Otherwise
     /// newer records would overtake the held results during the interval, and the held results would arrive late.
     pub prevents_late_results: bool,
@@ -53,6 +55,7 @@ impl<'a> GraphOptions<'a> {
             part,
             tracks_effects: false,
             keeps_decoded: false,
+            merges_updates: false,
             prevents_late_results: false,
             complete_until: None,
             call_clock_ms: None,
@@ -77,6 +80,7 @@ impl<'a> GraphOptions<'a> {
             .enabled
             .set(self.tracks_effects && cx.errors.has_dead_letters());
         cx.keeps_decoded.set(self.keeps_decoded);
+        cx.merges_updates.set(self.merges_updates);
         cx.replay_start_ms.set(self.replay_start_ms);
         let could_be_late = graph.clocks.feeds_timed_operator() && !is_injected("HeldResultsThrottled");
         // A replay processes its input in batches. With an emit interval, results would depend on where a batch ends.

@@ -234,6 +234,7 @@ fn combine_hooks(per_node: Vec<Hooks>) -> Hooks {
     for hooks in per_node {
         all.init.extend(hooks.init);
         all.flush.extend(hooks.flush);
+        all.before_promise.extend(hooks.before_promise);
         all.acknowledged.extend(hooks.acknowledged);
         all.caches.extend(hooks.caches);
         all.close.extend(hooks.close);

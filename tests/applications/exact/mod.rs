@@ -33,6 +33,7 @@ mod sessions;
 mod shared_outputs;
 mod skipped_rows;
 mod sorting;
+mod top_lists;
 mod unchanged_values;
 mod values;
 mod waits;

@@ -10,12 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{StateError, UpdateContext};
+use millstream_state::{Headers, StateError, UpdateContext};
 
 use super::{
     index::{GroupRank, Index, SETTINGS, TOP, UNCONFIRMED},
     rank::sortable,
     resize::LISTS_RESIZED_PER_STEP,
+    unsent::Unsent,
 };
 use crate::{
     engine::{
@@ -49,6 +50,9 @@ struct Local<K, V, G> {
     children: Children<G, Vec<u8>>,
     is_recovered: Cell<bool>,
     unconfirmed: RefCell<BTreeSet<Vec<u8>>>,
+    /// Whether only the last result of each group is defined.
+    needs_only_last: bool,
+    unsent: Unsent,
     /// While the lists are rebuilt for a new N: the next group to rebuild, and the punctuation that does the work.
     resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
 }
@@ -66,6 +70,8 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
             children: scope.children()?,
             is_recovered: Cell::new(false),
             unconfirmed: RefCell::default(),
+            needs_only_last: scope.context().exact_rules.only_written.contains(&ranking.name),
+            unsent: Unsent::default(),
             resizing: RefCell::default(),
         });
         let is_new = local.map_error(local.index.get(SETTINGS, &[]))?.is_empty();
@@ -76,7 +82,9 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
         let (started, flushed, acknowledged) = (local.clone(), local.clone(), local.clone());
         scope.on_init(move |cx| started.check_settings(cx));
         // Also recover on a flush, because the reprocessed input may never reach this operator.
-        scope.on_flush(move |cx| flushed.recover(cx));
+        scope.on_flush(move |cx| flushed.recover(cx).and_then(|()| flushed.send_unsent(cx)));
+        let promising = local.clone();
+        scope.before_promise(move |cx| promising.send_unsent(cx));
         scope.on_acknowledged(move |cx| acknowledged.confirm(cx));
         Ok(table_port::<K, V>(local))
     })
@@ -181,6 +189,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     }
 
     fn rebuild(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
+        self.send_unsent(cx)?;
         self.mark_unconfirmed(cx, group, context)?;
         let list = self.map_error(self.index.list_after(group, &[], self.ranking.n, context))?;
         self.publish(cx, group, &list, context)
@@ -188,12 +197,39 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
 
     fn publish(&self, cx: &TaskContext, group: &[u8], list: &[u8], context: &dyn UpdateContext) -> ProcessResult {
         self.map_error(self.index.put(TOP, group, list, context))?;
+        self.send(cx, group, list, (context.timestamp(), context.headers()))
+    }
+
+    fn publish_later(&self, cx: &TaskContext, group: &[u8], list: &[u8], context: &dyn UpdateContext) -> ProcessResult {
+        self.map_error(self.unsent.note(cx, (&self.index, group), context))?;
+        self.map_error(self.index.put(TOP, group, list, context))?;
+        match self.unsent.is_full() {
+            true => self.send_unsent(cx),
+            false => Ok(()),
+        }
+    }
+
+    fn send_unsent(&self, cx: &TaskContext) -> ProcessResult {
+        self.unsent.drain(cx, |group, unsent| {
+            let list = self.map_error(self.index.get(TOP, group))?;
+            match list == unsent.replaced {
+                true => Ok(()),
+                false => self.send(cx, group, &list, (unsent.timestamp, &unsent.headers)),
+            }
+        })
+    }
+
+    fn send(
+        &self,
+        cx: &TaskContext,
+        group: &[u8],
+        list: &[u8],
+        (timestamp, headers): (i64, &Headers),
+    ) -> ProcessResult {
         let group = encode::decode(&self.node, &self.node, &self.ranking.group, group)?;
         let message = [&cx.task_partition().to_be_bytes()[..], list].concat();
-        self.children.forward(
-            cx,
-            Record::new(&group, &message, context.timestamp(), context.headers()),
-        )
+        self.children
+            .forward(cx, Record::new(&group, &message, timestamp, headers))
     }
 
     fn select(
@@ -248,7 +284,10 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
                 return self.rebuild(cx, group, context);
             }
             let list = self.map_error(self.index.updated_list(group, top[0], top[1], context))?;
-            self.publish(cx, group, &list, context)
+            match self.needs_only_last && cx.merges_updates.get() {
+                true => self.publish_later(cx, group, &list, context),
+                false => self.publish(cx, group, &list, context),
+            }
         })
     }
 }

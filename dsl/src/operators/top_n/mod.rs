@@ -8,6 +8,7 @@ mod local;
 mod merge;
 pub(super) mod rank;
 pub(super) mod resize;
+mod unsent;
 
 use std::sync::Arc;
 
@@ -41,6 +42,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// NaN and infinity go to the processing handler. If it continues, the row leaves the ranking.
     ///
     /// Each task ranks its own rows and repartitions only changes of its top `n`. A list must fit in one Kafka record.
+    ///
+    /// If an exact topology writes the result straight to a topic, a task sends only the last list of a group in each
+    /// commit. An intermediate result can then combine the rows that the partitions had at different times. Any other
+    /// operator on the result, such as `map_values`, gets every update, as does the topic without a record cache.
     ///
     /// The stores are `NAME` (the result), `NAME-ranks` and `NAME-lists`. Under `new()`, the result has an internal
     /// binary format, so map it or pass a serde before you write it to a topic.

@@ -147,6 +147,7 @@ fn graph_options(complete_until: &CompleteUntil) -> GraphOptions<'_> {
         part: GraphPart::Global,
         tracks_effects: true,
         keeps_decoded: false,
+        merges_updates: false,
         prevents_late_results: false,
         complete_until: Some(complete_until),
         call_clock_ms: None,

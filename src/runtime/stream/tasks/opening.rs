@@ -308,6 +308,7 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
         part,
         tracks_effects: true,
         keeps_decoded: true,
+        merges_updates: cx.config.record_cache_limit() > 0,
         prevents_late_results: true,
         complete_until: Some(&cx.complete_until),
         call_clock_ms: cx.clock.coarse_ms(),

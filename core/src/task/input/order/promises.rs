@@ -171,6 +171,7 @@ impl TaskOrder {
         if ops.graph.is_emitting() {
             return Ok(false);
         }
+        ops.graph.before_promise().map_err(|e| ops.failure(*e))?;
         let (stamper, mut sent) = (self.collector.stamper(), false);
         let held_time = ops.graph.calls().held_time(usize::MAX);
         for (sink, writer) in stamper.writers() {
