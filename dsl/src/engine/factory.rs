@@ -114,6 +114,7 @@ pub(crate) type Hook = Box<dyn Fn(&TaskContext) -> ProcessResult>;
 pub(crate) struct Hooks {
     pub(crate) init: Vec<Hook>,
     pub(crate) flush: Vec<Hook>,
+    pub(crate) before_promise: Vec<Hook>,
     pub(crate) acknowledged: Vec<super::acknowledged::AcknowledgedHook>,
     pub(crate) holder: Option<Rc<dyn super::poll::AsyncOperator>>,
     pub(crate) caches: Vec<super::TableCache>,
@@ -149,6 +150,8 @@ pub struct NodeScope<'a> {
     /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,
     pub(crate) writes_internal_topic: bool,
+    /// Whether the node is the sink of a topic that needs no values.
+    pub(crate) omits_values: bool,
     /// The repartition topics that are partitioned by the key bytes of the input records.
     pub(crate) by_input_key: &'a [Arc<str>],
     /// The repartition topics, by the name of their source node.
@@ -216,6 +219,10 @@ impl NodeScope<'_> {
     /// Calls `f` before every commit, in topology order, to flush the operator's cache.
     pub fn on_flush(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
         self.hooks.flush.push(Box::new(f));
+    }
+    /// Calls `f` before the task promises that it will send no lower stamp to its repartition topics.
+    pub(crate) fn before_promise(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
+        self.hooks.before_promise.push(Box::new(f));
     }
     /// Calls `f` when the task closes, in topology order.
     pub fn on_close(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
