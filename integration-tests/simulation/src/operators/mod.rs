@@ -58,6 +58,9 @@ pub struct Suite {
 /// Checks a run, and returns the number of compared results.
 type Check = Box<dyn Fn(&Run) -> Result<u64, String>>;
 
+/// Names what a run has covered, for the report of a batch.
+type Outcomes = Box<dyn Fn(&Run) -> Vec<String>>;
+
 /// Drives a simulation, and checks its results.
 type Script = Box<dyn FnOnce(&mut Stage<'_>) -> Result<(), String>>;
 
@@ -65,8 +68,7 @@ struct Case {
     simulator: Simulator,
     script: Option<Script>,
     check: Check,
-    /// Names what a run has covered, for the report of a batch.
-    outcomes: Box<dyn Fn(&Run) -> Vec<String>>,
+    outcomes: Outcomes,
 }
 
 impl Case {

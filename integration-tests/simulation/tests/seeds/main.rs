@@ -536,9 +536,16 @@ fn warm_starts_equal_one_uninterrupted_run() {
 fn operators_equal_their_models() {
     // In these seeds of `rolling`, an instance restarts while its at-least-once writes are in flight.
     let late_writes = [5_106, 5_764];
+    // These have another event time for a few records of an expired source, a late record or a timer that a dead version
+    // has not reached, and an output that loses its records during a promotion.
+    let promotions = [48, 198, 1_099, 697];
     for suite in millstream_simulation::operators::SUITES {
-        let known = late_writes.into_iter().filter(|_| suite.name == "rolling");
-        for seed in (0..12).chain(known).map(|n| suite.first_seed() + n) {
+        let known = match suite.name {
+            "rolling" => &late_writes[..],
+            "promotions" => &promotions,
+            _ => &[],
+        };
+        for seed in (0..12).chain(known.iter().copied()).map(|n| suite.first_seed() + n) {
             suite
                 .run(seed, false)
                 .unwrap_or_else(|violation| panic!("{}: {violation}", suite.name));

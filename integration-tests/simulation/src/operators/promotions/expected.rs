@@ -174,9 +174,9 @@ impl Delays {
         }
         let mut rows = BTreeMap::from_iter(found.iter().copied());
         rows.retain(|_, sum| *sum > 0);
-        // A live version corrects nothing.
+        // A live version corrects nothing, and the second payment can arrive after a switch at its own time.
         let first = run.switches().first();
-        if program.corrects != Corrects::Nothing && first.is_some_and(|s| s.old_clock.unwrap_or(s.clock) < ORIGIN) {
+        if program.corrects != Corrects::Nothing && first.is_some_and(|s| s.old_clock.unwrap_or(s.clock) <= ORIGIN) {
             rows.retain(|card, _| *card < REPLACED_CARD);
             sums.retain(|card, _| *card < REPLACED_CARD);
         }
