@@ -29,7 +29,7 @@ pub use committed::{LoggedStore, ManifestMark, Succession, Witnesses};
 pub use failure::{at_record, with_store};
 pub use format::{
     CommittedInput, CommittedMetadata, Lineage, LogId, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
-    advanced_time, has_checked_keys, held_records, is_partitioned_by_input, next_due_time, predates_key_checks,
+    has_checked_keys, held_records, is_partitioned_by_input, next_due_time, predates_key_checks,
 };
 pub use input::{
     BACKLOG_AFTER, InputProgress, Origin, Placement, Resume, SET_AN_OFFSET, SourceKind, SourceLog, SourceProgress,

@@ -50,7 +50,9 @@ pub(crate) fn window_aggregate<K: 'static, V: 'static, A: 'static>(
     };
     let grace_ms = if windows.closes() { windows.grace_ms() } else { i64::MAX };
     let shape = match windows.alignment() {
-        Alignment::Calendar { .. } => Shape::Calendar(windows.first_start(1_700_000_000_000)),
+        Alignment::Calendar { .. } => {
+            Shape::Calendar([1_705_000_000_000, 1_720_000_000_000].map(|time| windows.first_start(time)))
+        }
         _ if windows.tumbles() => Shape::Tumbling,
         _ => Shape::Other,
     };

@@ -1,10 +1,7 @@
 //! Describes the paths from the sources to each output: what its results depend on, and what delays them. A promotion compares
 //! these descriptions of two versions. They are stored as JSON.
 #![allow(missing_docs, reason = "exported only for the runtime")]
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::StoreKind;
 use serde::{Deserialize, Serialize};
@@ -41,10 +38,8 @@ pub struct Paths {
 #[serde(default)]
 pub struct OutputPaths {
     pub sources: BTreeMap<String, Needs>,
-    /// Sorted.
+    /// In the order of the topology.
     pub holds: Vec<Hold>,
-    /// The same by the name of their store or operator, if there are several.
-    pub named_holds: BTreeMap<String, Hold>,
     /// Whether there is one hold, which emits each result of the output when that is due.
     pub has_one_due_time: bool,
     /// If so, and if no repartition topic follows it, the store of that hold. Its results then reach the output with their distance.
@@ -67,12 +62,6 @@ pub struct OutputPaths {
 }
 
 impl OutputPaths {
-    /// Names can be generated, so they matter only where both have them.
-    pub fn has_same_holds(&self, other: &Self) -> bool {
-        let is_kept = |(name, hold)| other.named_holds.get(name).is_none_or(|other| other == hold);
-        self.holds == other.holds && self.named_holds.iter().all(is_kept)
-    }
-
     /// Returns the longest time for which a result can be held.
     pub fn held_ms(&self) -> i64 {
         self.holds.iter().map(Hold::total_ms).fold(0, i64::saturating_add)
@@ -121,8 +110,8 @@ pub enum Shape {
     Other,
     /// It is in the window, whose start is a multiple of its size.
     Tumbling,
-    /// It is in a calendar window. The start of the window at a fixed time tells units and time zones apart.
-    Calendar(Option<i64>),
+    /// It is in a calendar window. The starts of one window in winter and one in summer tell units and time zones apart.
+    Calendar([Option<i64>; 2]),
     /// It is the end of the session.
     Sessions,
     /// Records match if the right timestamp minus the left is within these bounds.
@@ -225,11 +214,7 @@ impl TopologyData {
             ))
         });
         let holders = Vec::from_iter(BTreeMap::from_iter(operators).into_iter().chain(ttls));
-        let mut holds = Vec::from_iter(holders.iter().map(|(_, (hold, _))| *hold));
-        holds.sort();
-        let name = |n: usize, store: Option<&Arc<str>>| store.unwrap_or(&nodes[n].name).to_string();
-        let named_holds =
-            (holders.iter().filter(|_| holds.len() > 1)).map(|(n, (hold, store))| (name(*n, *store), *hold));
+        let holds = Vec::from_iter(holders.iter().map(|(_, (hold, _))| *hold));
         let since_hold = match &*holders {
             [(n, (_, Some(store)))] => self.plain_path(*n, ends).map(|path| (path, store)),
             _ => None,
@@ -251,7 +236,6 @@ impl TopologyData {
         let timers = stores().filter(|store| store.timer_keys.is_some());
         OutputPaths {
             sources: self.needs(Some(ends)),
-            named_holds: named_holds.collect(),
             has_one_due_time: since_hold.is_some(),
             holder: (since_hold.as_ref().map(|(_, store)| store.to_string()))
                 .filter(|_| path().all(|node| node.topic_kind().is_none())),

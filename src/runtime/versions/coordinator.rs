@@ -131,15 +131,8 @@ impl Coordinator<'_> {
             }
             Phase::Pause => self.choose_clock(&mut switch).await?,
             Phase::Drain => {
-                if switch.force.is_none() {
-                    self.old.require_step(&mut self.log, step, "drained").await?;
-                }
-                let drained = self.new.require_step(&mut self.log, step, "drained").await;
-                if drained.is_err() {
-                    self.extend_drain(&switch).await?;
-                }
-                drained?;
-                // The old version may have fetched no record before the pause.
+                self.require_drained(&switch).await?;
+                self.event_times.compare_recent(&mut self.log, &self.old).await?;
                 self.compare_event_times(&mut switch).await?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
                 let mut plan = self.plan(&switch);
@@ -175,11 +168,31 @@ impl Coordinator<'_> {
         self.log.update(change).await
     }
 
+    async fn require_drained(&mut self, switch: &Switch) -> AttemptResult {
+        let what = match switch.clock > self.log.timer.now().wall_ms {
+            true => &format!(
+                "drained, because a timestamp is in the future; repeat the promotion after {}",
+                switch.clock
+            ),
+            false => "drained",
+        };
+        if switch.force.is_none() {
+            self.old.require_step(&mut self.log, switch.step, what).await?;
+        }
+        let drained = self.new.require_step(&mut self.log, switch.step, what).await;
+        if drained.is_err() {
+            self.extend_drain(switch).await?;
+        }
+        drained
+    }
+
     /// Finds before the pause what only the event times of the versions can show.
     async fn check_with_offsets(&mut self, switch: &mut Switch) -> AttemptResult {
         if !self.is_prepared {
-            self.event_times.compare_recent(&mut self.log, &self.old).await?;
+            // A deployment in place may have changed the function of the candidate.
+            self.event_times.compare_recent(&mut self.log, &self.new).await?;
         }
+        self.event_times.compare_recent(&mut self.log, &self.old).await?;
         self.compare_event_times(switch).await?;
         switch.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
         Ok(self.plan(switch).require_consent(switch)?)

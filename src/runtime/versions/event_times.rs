@@ -1,6 +1,6 @@
 //! Detects that two versions have different `event_time` functions. The candidate applies its own to the records whose event
 //! times the live version has committed.
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, slice::from_ref, sync::Arc};
 
 use super::{log::Log, progress::Progress};
 use crate::{
@@ -15,6 +15,8 @@ const RECENT_OFFSETS: i64 = 2_000;
 
 pub(super) struct EventTimes<'a> {
     extractors: &'a BTreeMap<Arc<str>, RawExtractor>,
+    /// By journal and partition.
+    tails: BTreeMap<String, BTreeMap<i32, Tail>>,
     /// A source in which the functions differ.
     pub(super) retimed: Option<String>,
 }
@@ -23,6 +25,7 @@ impl<'a> EventTimes<'a> {
     pub(super) fn new(extractors: &'a BTreeMap<Arc<str>, RawExtractor>) -> Self {
         Self {
             extractors,
+            tails: BTreeMap::new(),
             retimed: None,
         }
     }
@@ -36,10 +39,10 @@ impl<'a> EventTimes<'a> {
         let (Some(extract), (end, time)) = (self.extractors.get(&partition.topic), input.marks.newest) else {
             return Ok(());
         };
-        // The newest record of `new` also serves if the topic has deleted it.
+        // The newest record of `new` may have been corrected, so it contradicts only if the topic has deleted the original.
         let own = new.inputs.get(partition).map(|own| own.marks.newest);
         let mut own_time = own.filter(|own| own.0 == end).map(|own| own.1);
-        if own_time.is_none() && input.log.contains(&(end - 1)) {
+        if own_time != Some(time) && input.log.contains(&(end - 1)) {
             let visit = |_, record: RawRecord<'_>| {
                 if record.offset == end - 1 {
                     own_time = extract(&record, time);
@@ -53,51 +56,82 @@ impl<'a> EventTimes<'a> {
         Ok(())
     }
 
-    /// Compares the end of each journal partition, which finds functions that differ only for some records.
-    pub(super) async fn compare_recent(&mut self, log: &mut Log<'_>, old: &Progress) -> AttemptResult {
-        let sources = old.program(log).sources;
+    /// Compares the end of the journals of a version, or what they have gained since the last call. That finds functions that
+    /// differ only for some records.
+    pub(super) async fn compare_recent(&mut self, log: &mut Log<'_>, version: &Progress) -> AttemptResult {
+        let sources = version.program(log).sources;
         for (source, extract) in self
             .extractors
             .iter()
             .filter(|(source, _)| sources.contains(&***source))
         {
-            let mut ranges = log.bounds(&[journal_topic(&old.id, source)])?;
-            for (_, range) in &mut ranges {
-                range.start = range.start.max(range.end - RECENT_OFFSETS);
+            let journal = journal_topic(&version.id, source);
+            let (mut ranges, mut tails) = (
+                log.bounds(from_ref(&journal))?,
+                self.tails.remove(&journal).unwrap_or_default(),
+            );
+            for (partition, range) in &mut ranges {
+                let next = tails.get(&partition.partition).map(|tail| tail.next);
+                range.start = range.start.max(next.unwrap_or(range.end - RECENT_OFFSETS));
             }
-            // Each partition continues the checksum of its last marker with the times of the candidate.
-            let (mut checksums, mut differs) = (BTreeMap::<i32, TimeChecksum>::new(), false);
-            let visit = |partition, stored: RawRecord<'_>| match Entry::read(stored) {
-                Some(Entry {
-                    kind: EntryKind::Position,
-                    record,
-                    ..
-                }) => {
-                    let marked = TimeChecksum(record.timestamp);
-                    differs |= (checksums.insert(partition, marked)).is_some_and(|own| own.contradicts(marked));
-                }
-                Some(Entry {
-                    kind: EntryKind::Record | EntryKind::InHistory,
-                    record,
-                    ..
-                }) => {
-                    // The time of the partition at this record is unknown. If it matters, the counts differ, which proves nothing.
-                    let time =
-                        extract(&record, -1).filter(|time| extract(&record, time.saturating_add(1)) == Some(*time));
-                    if let Some((own, time)) = checksums.get_mut(&partition).zip(time) {
-                        own.add(record.offset, time);
-                        let committed = old.inputs.get(&TopicPartition::new(source.clone(), partition));
-                        let committed = committed.filter(|input| input.marks.journaled > record.offset);
-                        differs |= committed.is_some_and(|input| own.contradicts(input.marks.checksum));
-                    }
-                }
-                _ => {}
+            let committed = |partition| {
+                let input = version.inputs.get(&TopicPartition::new(source.clone(), partition));
+                input.map(|input| input.marks.checksum)
+            };
+            let mut differs = false;
+            let visit = |partition, stored: RawRecord<'_>| {
+                let tail = tails.entry(partition).or_default();
+                differs |= tail.add(stored, extract) || tail.contradicts(committed(partition));
             };
             log.scan(ranges, visit).await?;
-            if differs {
+            if differs
+                || tails
+                    .iter()
+                    .any(|(partition, tail)| tail.contradicts(committed(*partition)))
+            {
                 self.retimed = Some(source.to_string());
             }
+            self.tails.insert(journal, tails);
         }
         Ok(())
+    }
+}
+
+/// What has been read of a journal partition.
+#[derive(Default)]
+struct Tail {
+    next: i64,
+    /// That of the last marker, continued with the times of the candidate.
+    checksum: Option<TimeChecksum>,
+}
+
+impl Tail {
+    fn contradicts(&self, other: Option<TimeChecksum>) -> bool {
+        self.checksum
+            .zip(other)
+            .is_some_and(|(own, other)| own.contradicts(other))
+    }
+
+    /// Returns whether the record is a marker that contradicts the times before it.
+    fn add(&mut self, stored: RawRecord<'_>, extract: &RawExtractor) -> bool {
+        self.next = stored.offset + 1;
+        let Some(Entry { kind, record, .. }) = Entry::read(stored) else {
+            return false;
+        };
+        if kind == EntryKind::Position {
+            let marked = Some(TimeChecksum(record.timestamp));
+            let differs = self.contradicts(marked);
+            self.checksum = marked;
+            return differs;
+        }
+        if let (EntryKind::Record | EntryKind::InHistory, Some(checksum)) = (kind, &mut self.checksum) {
+            // The time of the partition at this record is unknown, so a function that uses it cannot be compared.
+            match (extract(&record, -1), extract(&record, i64::MAX / 2)) {
+                (time, other) if time != other => self.checksum = None,
+                (Some(time), _) => checksum.add(record.offset, time),
+                (None, _) => {}
+            }
+        }
+        false
     }
 }

@@ -175,8 +175,10 @@ impl Plan {
                 true => planner.cut_table(&mut plan, output, own),
                 false => planner.cut_results(&mut plan, output, own),
             }
+            planner.check_state(&mut plan, output, own);
             planner.check_skipped_table(&mut plan, output);
         }
+        planner.check_dropped_tables(&mut plan);
         if plan.findings.iter().all(|found| found.verdict != Verdict::Incomplete) {
             planner.check_input(&mut plan, "", &paths.stores);
         }
@@ -352,7 +354,7 @@ impl<'a> Planner<'a> {
         let common = Cut::common(self.switch);
         // The old version may still be passing the results that its own predecessor has written.
         let written = (self.old.written_until.get(output)).map_or(common.clock, |clock| common.clock.max(*clock));
-        let cut = match old.has_same_holds(own) {
+        let cut = match old.holds == own.holds {
             true if own.holds.is_empty() => Some(Cut {
                 closed_until: Some(written).filter(|written| *written > common.clock),
                 ..common
@@ -378,7 +380,7 @@ impl<'a> Planner<'a> {
             Some(cut) if cut == common => return,
             Some(cut) if is_kept(&cut) => return plan.cuts.extend([(output.to_owned(), cut)]),
             Some(_) => ", and retention may have deleted those that the follower has withheld",
-            None if own.has_one_due_time && own.holder.is_none() => {
+            None if own.has_one_due_time && own.holder.is_none() && own.holds[0].kind != HoldKind::Windows => {
                 ", and a repartition topic may hide which were delayed"
             }
             None => "",
@@ -404,16 +406,21 @@ impl<'a> Planner<'a> {
             finished_until: finished,
             ..
         } = self.switch;
-        let is_even = finished[0] == finished[1] && old.has_same_holds(new);
-        let versions = [(from, self.old, old), (to, self.new, new)].into_iter().zip(finished);
-        let causes = versions.flat_map(|((id, version, paths), finished)| {
-            let redeployed = version.redeployed_until.get(output);
-            let finished = finished.filter(|_| !is_even && !paths.holds.is_empty());
-            [
-                redeployed.map(|until| (*until, format!("a deployment has changed its delay in {id}"))),
-                finished.map(|until| (until, format!("finish() has closed windows in {id}"))),
-            ]
-        });
+        let is_even = finished[0] == finished[1] && old.holds == new.holds;
+        // The promotion writes results that the new version has withheld for as long as the old one holds them.
+        let versions = [(from, self.old, old, 0), (to, self.new, new, old.held_ms())];
+        let causes = versions
+            .into_iter()
+            .zip(finished)
+            .flat_map(|((id, version, paths, reach_ms), finished)| {
+                let redeployed = version.redeployed_until.get(output).copied();
+                let finished = finished.filter(|_| !is_even && !paths.holds.is_empty());
+                [
+                    (redeployed, "a deployment has changed its delay"),
+                    (finished, "finish() has closed windows"),
+                ]
+                .map(|(until, cause)| Some((until?.saturating_add(reach_ms), format!("{cause} in {id}"))))
+            });
         causes
             .flatten()
             .filter(|(until, _)| *until > Cut::common(self.switch).clock)
@@ -507,10 +514,6 @@ impl<'a> Planner<'a> {
         };
         // A version that has been live has got all rows of the table when it was replaced.
         if !self.new.has_been_live() {
-            if own.reads_current_rows {
-                let reason = "its rows come from earlier records and today's rows of a global table; a versioned one has the earlier rows";
-                plan.add(output, Verdict::Incomplete, reason.to_owned());
-            }
             let origins = || own.sources.keys().filter_map(|topic| self.new.origins.get(topic));
             let latest = |time: fn(&Origin) -> Option<i64>| origins().filter_map(time).max();
             let history = latest(|origin| origin.history_before).filter(|_| own.skips_history);
@@ -546,6 +549,54 @@ impl<'a> Planner<'a> {
             }
         }
         plan.tables.insert(output.to_owned(), cut);
+    }
+
+    /// Finds state that can be wrong although the journal has all input.
+    fn check_state(&self, plan: &mut Plan, output: &String, own: &OutputPaths) {
+        let Switch {
+            to,
+            clock,
+            published_tables,
+            ..
+        } = self.switch;
+        let (is_table, is_new) = (published_tables.contains(output), !self.new.has_been_live());
+        if (self.new.incomplete_until.get(output)).is_some_and(|until| is_new && (is_table || until > clock)) {
+            let reason = format!(
+                "a deployment has added a store to {to}, which lacks the earlier records; a new follower has them"
+            );
+            plan.add(output, Verdict::Incomplete, reason);
+        }
+        if own.reads_current_rows && (is_table || own.sources.values().any(|needs| needs.of_records.ms > 0)) {
+            let reason = format!(
+                "{to} may have joined earlier records with later rows of a global table; a versioned one prevents that"
+            );
+            plan.add(
+                output,
+                if is_new {
+                    Verdict::Incomplete
+                } else {
+                    Verdict::Unchecked
+                },
+                reason,
+            );
+        }
+    }
+
+    fn check_dropped_tables(&self, plan: &mut Plan) {
+        let (old, new) = (&self.old.program, &self.new.program);
+        let is_dropped = |table: &&String| !new.tables.contains(table) && !new.skipped_tables.contains(table);
+        for table in old
+            .tables
+            .iter()
+            .filter(is_dropped)
+            .filter(|_| new.corrects && !self.new.has_been_live())
+        {
+            let reason = format!(
+                "it is no table of {}, so no correction reaches its rows or its sink",
+                self.switch.to
+            );
+            plan.add(table, Verdict::Unchecked, reason);
+        }
     }
 
     fn check_skipped_table(&self, plan: &mut Plan, output: &String) {

@@ -18,7 +18,7 @@ use crate::{
         },
     },
     task::{
-        CommittedMetadata, advanced_time, next_due_time,
+        CommittedMetadata, next_due_time,
         order::{
             processed_below, read_below, stamp_time,
             version::{SourceOffsets, VersionMarks, journal_topic},
@@ -135,13 +135,12 @@ impl Progress {
         self.inputs.values().map(|input| input.marks.clock_ms)
     }
 
-    /// Returns the time up to which `finish` has closed windows, if that is after the clock of the version.
     pub(super) fn finished_until(&self) -> Option<i64> {
-        let times = self
-            .inputs
+        self.inputs
             .values()
-            .filter_map(|input| advanced_time(&input.committed.metadata));
-        times.max().filter(|time| Some(time - 1) > self.clocks().max())
+            .map(|input| input.marks.finished_ms)
+            .max()
+            .filter(|time| *time > 0)
     }
 
     /// Fails unless the journals lead up to the committed offsets, so that a follower can continue from those.

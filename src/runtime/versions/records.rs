@@ -82,6 +82,8 @@ fn decode(bytes: &mut &[u8]) -> Option<(u32, SourceRecord)> {
 /// The last record of a key in each topic.
 pub(super) struct Key<const N: usize> {
     pub(super) records: [Option<SourceRecord>; N],
+    /// The partitions of the first topic in which it has a value.
+    pub(super) partitions: Vec<i32>,
     /// Whether it has been written since the first reading.
     pub(super) is_recent: bool,
 }
@@ -89,7 +91,9 @@ pub(super) struct Key<const N: usize> {
 impl<const N: usize> Key<N> {
     pub(super) fn decode(mut bytes: &[u8]) -> Self {
         let (mut records, mut is_recent) = ([const { None::<SourceRecord> }; N], false);
+        let mut partitions = Vec::new();
         while let Some((tag, record)) = decode(&mut bytes) {
+            partitions.extend((tag / 2 == 0 && record.value.is_some()).then_some(record.partition));
             let last = &mut records[tag as usize / 2];
             // A key is in several partitions if their count has grown. Only its timestamps order those records.
             if last.as_ref().is_none_or(|last| last.timestamp < record.timestamp) {
@@ -97,7 +101,11 @@ impl<const N: usize> Key<N> {
             }
             is_recent |= tag % 2 == 1;
         }
-        Self { records, is_recent }
+        Self {
+            records,
+            partitions,
+            is_recent,
+        }
     }
 
     /// Returns the value of a side, unless it is a tombstone.

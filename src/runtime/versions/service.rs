@@ -56,9 +56,12 @@ pub struct Version {
     /// See [`Instruction::released`].
     #[serde(default)]
     pub released: BTreeMap<String, (String, i64)>,
-    /// The outputs whose holds a deployment has changed, each with the clock up to which the earlier ones have an effect.
+    /// The outputs that a deployment has added to a follower or whose holds it has changed, each with the clock up to which the earlier ones have an effect.
     #[serde(default)]
     pub redeployed_until: BTreeMap<String, i64>,
+    /// The outputs that have gained a store while it was following, each with the clock up to which that lacks earlier records.
+    #[serde(default)]
+    pub incomplete_until: BTreeMap<String, i64>,
     /// As a follower, it has kept the input of the calls after this clock.
     #[serde(default)]
     pub calls_after: Option<i64>,
@@ -81,23 +84,11 @@ pub enum Rows {
 }
 
 impl Version {
-    pub(in crate::runtime) fn paths_to(&self, output: &str) -> Option<&OutputPaths> {
+    pub(super) fn paths_to(&self, output: &str) -> Option<&OutputPaths> {
         self.program.paths.as_ref()?.outputs.get(output)
     }
 
-    /// Returns the outputs that `program` holds in another way, each with the longer of the two delays.
-    pub(in crate::runtime) fn changed_holds<'a>(
-        &'a self,
-        program: &'a Program,
-    ) -> impl Iterator<Item = (&'a String, i64)> {
-        let outputs = program.paths.iter().flat_map(|paths| &paths.outputs);
-        outputs.filter_map(|(output, new)| {
-            let old = self.paths_to(output).filter(|old| !old.has_same_holds(new))?;
-            Some((output, old.held_ms().max(new.held_ms())))
-        })
-    }
-
-    pub(super) fn has_been_live(&self) -> bool {
+    pub(in crate::runtime) fn has_been_live(&self) -> bool {
         !self.first_results.is_empty()
     }
 
@@ -227,7 +218,7 @@ pub struct Switch {
     /// If the versions have different event times, `from` drains to this clock, and `clock` is that of `to` at the same source offsets.
     #[serde(default)]
     pub old_clock: Option<i64>,
-    /// For `from` and `to`, the time beyond its clock up to which `finish` has closed its windows.
+    /// For `from` and `to`, the time up to which `finish` has closed its windows.
     #[serde(default)]
     pub finished_until: [Option<i64>; 2],
     /// If forced: the ends of the journals of `from`, and its source offsets.

@@ -169,7 +169,20 @@ impl Table {
                 Change::Leave => writes.extend(Rule::adopts(key).then(|| self.copy(key, current, NEW)).flatten()),
                 Change::Delete => {
                     counts.deleted += 1;
-                    writes.extend(self.tombstone(key, current, OUTPUT));
+                    let Some((topic, tombstone)) = self.tombstone(key, current, OUTPUT) else {
+                        continue;
+                    };
+                    // If the topic has gained partitions, the key also has a row where it was before.
+                    for &partition in key.partitions.iter().filter(|n| **n != tombstone.partition) {
+                        writes.push((
+                            topic.clone(),
+                            SourceRecord {
+                                partition,
+                                ..tombstone.clone()
+                            },
+                        ));
+                    }
+                    writes.push((topic, tombstone));
                 }
                 Change::Write => {
                     counts.written += 1;

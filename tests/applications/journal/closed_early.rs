@@ -19,9 +19,9 @@ async fn a_redeployed_grace_period_is_in_doubt_until_event_time_has_passed_it() 
         run.apps.push(run.site.up(app, final_minutes(5, false)).await);
         let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
         assert_says(&rejection, "a deployment has changed its delay");
-        run.process((10..17).map(|n| (n, n))).await;
+        run.process((10..23).map(|n| (n, n))).await;
         run.site.promote("v2").await;
-        assert_eq!(run.results(17).await, Vec::from_iter(0..17));
+        assert_eq!(run.results(23).await, Vec::from_iter(0..23));
     }
 }
 
@@ -50,4 +50,27 @@ async fn windows_that_only_one_version_has_finished_are_in_doubt() {
         let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
         assert_says(&rejection, &format!("finish() has closed windows in {id}"));
     }
+}
+
+#[tokio::test]
+async fn the_doubt_about_a_follower_lasts_while_the_live_version_holds_its_windows() {
+    let run = with_graces(10, 5).await;
+    run.apps[1].finish(TIMEOUT).await.unwrap();
+    run.process((10..20).map(|n| (n, n))).await;
+    let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "finish() has closed windows in v2");
+    run.process((20..30).map(|n| (n, n))).await;
+    run.site.promote("v2").await;
+    assert_eq!(run.results(30).await, Vec::from_iter(0..30));
+}
+
+#[tokio::test]
+async fn a_follower_that_gains_an_output_and_its_store_in_place_is_not_exact() {
+    let copy = exact(|builder| builder.stream::<String, i64>("payments").to("decisions2"));
+    let mut run = Minutes::new(final_minutes(5, false), copy).await;
+    close(run.apps.remove(1)).await;
+    let _new = run.site.up(run.site.v(2), final_minutes(0, false)).await;
+    let rejection = run.site.try_promote(Promotion::of("v2")).await.unwrap_err();
+    assert_says(&rejection, "decisions is in doubt: a deployment");
+    assert_says(&rejection, "decisions is incomplete: a deployment has added a store");
 }

@@ -324,7 +324,7 @@ async fn days_of_another_time_zone_are_in_doubt() {
             counts.map(|w, n| (w.key.clone(), n.unwrap_or(0))).to("decisions");
         })
     };
-    assert_in_doubt(daily("Europe/Berlin"), daily("Europe/London"), "decisions is in doubt").await;
+    assert_in_doubt(daily("UTC"), daily("Europe/London"), "decisions is in doubt").await;
 }
 
 #[tokio::test]

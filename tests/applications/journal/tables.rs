@@ -8,7 +8,7 @@ use millstream::{
 };
 
 use super::*;
-use crate::support::{drain, records_in, set_topic_config, visit_partition, visit_records};
+use crate::support::{close, drain, records_in, set_topic_config, visit_partition, visit_records};
 
 #[derive(Clone, Default)]
 pub(super) struct Database(Arc<Mutex<BTreeMap<String, i64>>>);
@@ -434,7 +434,25 @@ async fn rows_that_were_computed_with_todays_global_table_need_consent() {
     let _new = site.up(site.v(2), converting()).await;
     assert_says(
         &site.try_promote(Promotion::of("v2")).await.unwrap_err(),
-        "today's rows of a global table",
+        "later rows of a global table",
     );
     assert_eq!(site.table(), rows([("a", 6)]));
+}
+
+#[tokio::test]
+async fn an_erasure_reaches_the_partition_that_a_key_had_before_the_table_grew() {
+    let summing = |erases, output| exact(|builder| sums(&payments_of(builder, erases)).to(output));
+    let site = Site::new(1);
+    site.write("payments", [("a", 1, ago(HOUR))]);
+    close(site.up(site.v(1), summing(false, "table")).await).await;
+    site.cluster.add_partitions("table", 3).unwrap();
+    site.write("payments", [("a", 2, ago(HOUR) + MINUTE)]);
+    let _old = site.up(site.v(1), summing(false, "table")).await;
+    assert_eq!(placed_rows(&site).len(), 2);
+    let _new = site.up(site.v(2), summing(true, "table")).await;
+    site.promote("v2").await;
+    assert_eq!(placed_rows(&site), []);
+    let _without = site.up(site.v(3), summing(true, "decisions")).await;
+    let promoted = site.try_promote(Promotion::of("v3")).await.unwrap();
+    assert_says(&promoted.caveats[0], "table is unchecked: it is no table of v3");
 }

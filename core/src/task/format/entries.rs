@@ -84,11 +84,6 @@ pub fn next_due_time(metadata: &str) -> Option<i64> {
     OffsetMetadata::decode(metadata).work.next_due
 }
 
-/// Returns the highest event time to which a task has advanced an operator without a record, as `finish` does.
-pub fn advanced_time(metadata: &str) -> Option<i64> {
-    OffsetMetadata::decode(metadata).operators.clocks.furthest_ahead()
-}
-
 /// Returns the number of records that are below the committed offsets, but still held by async operators.
 pub fn held_records(offsets: &[OffsetToCommit]) -> u64 {
     let task_and_held_count = |offset: &OffsetToCommit| {

@@ -46,6 +46,8 @@ pub struct VersionMarks {
     pub unwritten_ms: i64,
     /// The task has done all work with an earlier clock, apart from what async operators hold.
     pub promised_ms: i64,
+    /// The time up to which `finish` has closed the task's windows.
+    pub finished_ms: i64,
     /// An upper bound for the clock that this input has ever caused.
     pub clock_ms: i64,
     /// The time up to which the input has promised to be complete.
@@ -79,11 +81,12 @@ impl VersionMarks {
     }
 
     /// Returns the fields with their stored names.
-    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 15] {
+    pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 16] {
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
             ("#v-past", &mut self.promised_ms),
+            ("#v-end", &mut self.finished_ms),
             ("#v-high", &mut self.clock_ms),
             ("#v-done", &mut self.complete_ms),
             ("#v-kept", &mut self.journaled),

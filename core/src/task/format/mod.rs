@@ -11,9 +11,7 @@ pub(super) mod marks;
 pub(super) mod metadata;
 pub(super) mod stamp;
 
-pub use entries::{
-    CommittedInput, HistoryPhase, LoggedStores, Pending, TableMarker, advanced_time, held_records, next_due_time,
-};
+pub use entries::{CommittedInput, HistoryPhase, LoggedStores, Pending, TableMarker, held_records, next_due_time};
 pub use key_migration::{MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks};
 pub use lineage::{Lineage, LogId, LogPosition};
 pub use metadata::CommittedMetadata;

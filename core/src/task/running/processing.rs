@@ -107,14 +107,17 @@ impl Task {
 
     /// Emits due results while `has_time` returns true, and closes all windows of the first `finished` stages.
     pub fn advance_time(&mut self, wall_ms: i64, finished: u32, has_time: impl FnMut() -> bool) -> Result<()> {
-        let must_wait = finished > 0
-            && self
-                .inputs
-                .order()
-                .is_some_and(|order| order.withholds_written_results());
-        let finished = if must_wait { 0 } else { finished };
-        self.time
-            .advance(&self.inputs, &mut self.ops, wall_ms, finished, has_time)
+        let order = self.inputs.order().filter(|_| finished > 0);
+        let finished = if order.is_some_and(|order| order.withholds_written_results()) {
+            0
+        } else {
+            finished
+        };
+        (self.time).advance(&self.inputs, &mut self.ops, wall_ms, finished, has_time)?;
+        if let Some(order) = order.filter(|_| finished > 0) {
+            order.on_finishing(&self.ops.graph);
+        }
+        Ok(())
     }
 
     /// Prepares a task that was just opened.

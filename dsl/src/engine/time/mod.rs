@@ -423,6 +423,14 @@ impl Clocks {
             .any(|node| node.operator.clock().feeds_timed_operator.get())
     }
 
+    /// Returns the highest time of any operator, or -1.
+    pub fn latest(&self) -> i64 {
+        self.timed
+            .iter()
+            .map(|node| node.operator.clock().now())
+            .fold(-1, i64::max)
+    }
+
     /// Returns the number of stages up to the last timed operator, and at least one.
     pub fn stages(&self) -> u32 {
         self.timed.iter().map(|node| node.stage + 1).max().unwrap_or(1)

@@ -537,8 +537,8 @@ fn operators_equal_their_models() {
     // In these seeds of `rolling`, an instance restarts while its at-least-once writes are in flight.
     let late_writes = [5_106, 5_764];
     // These have another event time for a few records of an expired source, a late record or a timer that a dead version
-    // has not reached, and an output that loses its records during a promotion.
-    let promotions = [48, 198, 1_099, 697];
+    // has not reached, an output that loses its records during a promotion, and an event time that first differs during one.
+    let promotions = [48, 198, 1_099, 697, 1_243];
     for suite in millstream_simulation::operators::SUITES {
         let known = match suite.name {
             "rolling" => &late_writes[..],

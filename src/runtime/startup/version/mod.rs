@@ -1,6 +1,7 @@
 //! Registers an application with a journal as a *version* of a service: the first as the live one, any other as its follower.
 //! A version that is registered keeps its stored role, whatever `follow` says.
 mod origins;
+mod redeploy;
 mod topics;
 
 use std::{
@@ -68,7 +69,7 @@ pub(super) async fn inspect(
     };
     if service.versions.contains_key(id) {
         let clock = marks().map(|marks| marks.clock_ms).fold(0, i64::max);
-        version = redeployed(service.version(id)?, version.program, clock)?;
+        version = redeploy::with_program(service.version(id)?, version.program, clock)?;
         require_cursors(session, &version, &committed).await?;
     } else if let Some(leader) = &config.follow {
         service = Log::find(session.timer, session.cluster, id, (leader, None))
@@ -109,25 +110,6 @@ pub(super) async fn inspect(
         version,
         topics,
     }))
-}
-
-/// Returns a registered version with another program. A promotion derives what a version has written from its current holds.
-fn redeployed(stored: &Version, program: Program, clock: i64) -> Result<Version, Error> {
-    let mut version = stored.clone();
-    for (output, held_ms) in stored.changed_holds(&program).filter(|_| clock > 0) {
-        if let Some(until) =
-            (stored.written_until.get(output)).filter(|until| stored.follows.is_none() && **until >= clock)
-        {
-            return Err(rejection(format!(
-                "the delay of {output} cannot change before event time has passed {until}, because the previous live version \
-                 has written the results that are due until then; deploy it later, or start it as a follower and promote that"
-            )));
-        }
-        let until = version.redeployed_until.entry(output.clone()).or_default();
-        *until = clock.saturating_add(held_ms).max(*until);
-    }
-    version.program = program;
-    Ok(version)
 }
 
 /// Records the sources that the version has not had before, and therefore reads directly.
@@ -263,10 +245,7 @@ impl Registration {
             if stored.calls_after.is_none() || calls(stored) != calls(own) {
                 stored.calls_after = own.calls_after;
             }
-            for (output, until) in &own.redeployed_until {
-                let known = stored.redeployed_until.entry(output.clone()).or_default();
-                *known = *until.max(known);
-            }
+            redeploy::merge(stored, own);
             stored.tombstone_journals.clone_from(&tombstone_journals);
             stored.program = Program {
                 corrects: stored.program.corrects || own.program.corrects,

@@ -85,12 +85,6 @@ impl Clocks {
             .filter(|now| *now >= 0)
     }
 
-    /// Returns the highest time to which a clock has advanced beyond its records.
-    pub(crate) fn furthest_ahead(&self) -> Option<i64> {
-        let ahead = self.parts.iter().filter(|((part, _), _)| *part == ClockPart::Ahead);
-        ahead.map(|(_, time)| *time).max()
-    }
-
     /// Returns whether an operator was interrupted while it was emitting due results.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.parts

@@ -8,7 +8,7 @@ mod following;
 mod journal;
 mod times;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 pub(in crate::task::input) use journal::Journal;
 pub(super) use journal::process;
@@ -140,6 +140,8 @@ pub(super) struct TaskVersion {
     step: i64,
     /// See [`VersionMarks::promised_ms`]. The lanes of a reopened task start with lower promises.
     promised_ms: i64,
+    /// See [`VersionMarks::finished_ms`].
+    finished_ms: Cell<i64>,
     awaits_reopening: bool,
 }
 
@@ -151,6 +153,7 @@ impl TaskOrder {
             instruction: Arc::default(),
             step: opened().map(|marks| marks.step).max().unwrap_or(0),
             promised_ms: opened().map(|marks| marks.promised_ms).max().unwrap_or(0),
+            finished_ms: Cell::new(opened().map(|marks| marks.finished_ms).max().unwrap_or(0)),
             awaits_reopening: false,
         });
         if version.instruction.generation >= instruction.generation {
@@ -207,6 +210,18 @@ impl TaskOrder {
             .as_ref()
             .and_then(|version| version.instruction.last_written());
         until >= Some(self.collector.stamper().promise().time())
+    }
+
+    /// Notes that `finish` may have moved the clocks of the operators ahead.
+    pub(crate) fn on_finishing(&self, graph: &TaskGraph) {
+        let time = graph.clocks().latest();
+        if let Some(version) = self
+            .version
+            .as_ref()
+            .filter(|_| time > self.collector.stamper().promise().time())
+        {
+            version.finished_ms.update(|known| known.max(time));
+        }
     }
 
     /// Whether the task has drained, and must do nothing until it knows its next role.
@@ -297,6 +312,7 @@ impl TaskOrder {
         let mut marks = VersionMarks {
             step: version.step,
             promised_ms: version.promised_ms,
+            finished_ms: version.finished_ms.get(),
             unwritten_ms: unwritten.map_or(0, |ms| ms.max(1)),
             ..VersionMarks::default()
         };
