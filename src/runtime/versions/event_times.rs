@@ -74,21 +74,16 @@ impl<'a> EventTimes<'a> {
                 let next = tails.get(&partition.partition).map(|tail| tail.next);
                 range.start = range.start.max(next.unwrap_or(range.end - RECENT_OFFSETS));
             }
-            let committed = |partition| {
-                let input = version.inputs.get(&TopicPartition::new(source.clone(), partition));
-                input.map(|input| input.marks.checksum)
-            };
             let mut differs = false;
-            let visit = |partition, stored: RawRecord<'_>| {
-                let tail = tails.entry(partition).or_default();
-                differs |= tail.add(stored, extract) || tail.contradicts(committed(partition));
-            };
+            let visit =
+                |partition, stored: RawRecord<'_>| differs |= tails.entry(partition).or_default().add(stored, extract);
             log.scan(ranges, visit).await?;
-            if differs
-                || tails
-                    .iter()
-                    .any(|(partition, tail)| tail.contradicts(committed(*partition)))
-            {
+            // The committed checksum covers the records after the last marker, once the version has stopped.
+            let contradicts_commit = |(partition, tail): (&i32, &Tail)| {
+                let input = version.inputs.get(&TopicPartition::new(source.clone(), *partition));
+                tail.contradicts(input.map(|input| input.marks.checksum))
+            };
+            if differs || tails.iter().any(contradicts_commit) {
                 self.retimed = Some(source.to_string());
             }
             self.tails.insert(journal, tails);

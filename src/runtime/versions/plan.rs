@@ -380,7 +380,10 @@ impl<'a> Planner<'a> {
             Some(cut) if cut == common => return,
             Some(cut) if is_kept(&cut) => return plan.cuts.extend([(output.to_owned(), cut)]),
             Some(_) => ", and retention may have deleted those that the follower has withheld",
-            None if own.has_one_due_time && own.holder.is_none() && own.holds[0].kind != HoldKind::Windows => {
+            None if own.has_one_due_time
+                && own.holder.is_none()
+                && own.holds.iter().all(|hold| hold.kind != HoldKind::Windows) =>
+            {
                 ", and a repartition topic may hide which were delayed"
             }
             None => "",
