@@ -314,6 +314,7 @@ async fn the_late_records_of_another_grace_period_are_in_doubt() {
     Minutes::new(with_late(5), with_late(5)).await.site.promote("v2").await;
 }
 
+#[cfg(feature = "calendar")]
 #[tokio::test]
 async fn days_of_another_time_zone_are_in_doubt() {
     let daily = |zone| {
