@@ -30,7 +30,7 @@ pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
 /// A promotion that is not known to be exact is rejected, unless you call [`accept_doubt`](Self::accept_doubt) or
 /// [`accept_incomplete`](Self::accept_incomplete).
 ///
-/// One instance holds two copies of each reply and request ID in memory, and three of each row that differs. Wall-clock
+/// One instance compares the replies and rows, in memory up to `uncommitted_bytes` and otherwise in temporary files. Wall-clock
 /// timers and punctuations can fire in both versions or in neither. The old version is retired if it cannot follow,
 /// because it has a store after an async call without `with_history`.
 ///

@@ -414,6 +414,7 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
     }
     if switch.phase == Phase::Publish {
         service.live.clone_from(&switch.to);
+        let old = service.versions.get(&switch.from).cloned().unwrap_or_default();
         for (id, version) in &mut service.versions {
             if *id == switch.from {
                 let (mut starts, tables) = (ends.clone(), switch.saved_tables.clone());
@@ -428,6 +429,7 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
                 version.retired = version.retired.take().or(version.program.obstacle.clone());
             } else if *id == switch.to {
                 take_over(version, &switch);
+                version.dropped = old.dropped_by(&version.program, switch.old_clock.unwrap_or(switch.clock));
             } else {
                 continue;
             }

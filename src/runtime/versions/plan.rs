@@ -340,7 +340,7 @@ impl<'a> Planner<'a> {
 
     fn cut_results(&self, plan: &mut Plan, output: &str, own: &OutputPaths) {
         let Some(old) = self.old.paths_to(output) else {
-            return;
+            return self.check_restored_output(plan, output, own);
         };
         if let Some((until, cause)) = self.unknown_closing(output, (old, own)) {
             let reason =
@@ -398,6 +398,18 @@ impl<'a> Planner<'a> {
              within that time of the switch may be repeated or missing"
         );
         plan.add(output, Verdict::InDoubt(before.max(after)), reason);
+    }
+
+    /// The new version may still hold results that a predecessor of the old one has written.
+    fn check_restored_output(&self, plan: &mut Plan, output: &str, own: &OutputPaths) {
+        let until = (self.old.dropped.get(output)).map(|released| released.saturating_add(own.held_ms()));
+        if let Some(until) = until.filter(|until| *until > self.switch.clock) {
+            let reason = format!(
+                "an earlier version has written it with a shorter delay, so the results that are due up to the event time {until} \
+                 may be repeated"
+            );
+            plan.add(output, Verdict::InDoubt(until - self.switch.clock), reason);
+        }
     }
 
     /// A cut assumes that each version has released what its holds make due at the clock, and nothing else. Returns until when

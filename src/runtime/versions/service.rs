@@ -62,6 +62,9 @@ pub struct Version {
     /// The outputs that have gained a store while it was following, each with the clock up to which that lacks earlier records.
     #[serde(default)]
     pub incomplete_until: BTreeMap<String, i64>,
+    /// The outputs with delayed results that it lacks, each with the timestamp up to which an earlier program has released those.
+    #[serde(default)]
+    pub dropped: BTreeMap<String, i64>,
     /// As a follower, it has kept the input of the calls after this clock.
     #[serde(default)]
     pub calls_after: Option<i64>,
@@ -86,6 +89,20 @@ pub enum Rows {
 impl Version {
     pub(super) fn paths_to(&self, output: &str) -> Option<&OutputPaths> {
         self.program.paths.as_ref()?.outputs.get(output)
+    }
+
+    /// Returns [`dropped`](Self::dropped) for the program that replaces this live one at `clock`.
+    pub(in crate::runtime) fn dropped_by(&self, next: &Program, clock: i64) -> BTreeMap<String, i64> {
+        let outputs = self.program.paths.iter().flat_map(|paths| &paths.outputs);
+        let released = outputs.filter(|(_, own)| !own.holds.is_empty()).map(|(output, own)| {
+            let written = self.written_until.get(output).map_or(clock, |until| clock.max(*until));
+            (output.clone(), written.saturating_sub(own.held_ms()))
+        });
+        let is_dropped =
+            |output: &String| (next.paths.as_ref()).is_some_and(|paths| !paths.outputs.contains_key(output));
+        (self.dropped.clone().into_iter().chain(released))
+            .filter(|(output, _)| is_dropped(output))
+            .collect()
     }
 
     pub(in crate::runtime) fn has_been_live(&self) -> bool {

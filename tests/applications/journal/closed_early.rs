@@ -74,3 +74,27 @@ async fn a_follower_that_gains_an_output_and_its_store_in_place_is_not_exact() {
     assert_says(&rejection, "decisions is in doubt: a deployment");
     assert_says(&rejection, "decisions is incomplete: a deployment has added a store");
 }
+
+#[tokio::test]
+async fn an_output_that_returns_with_a_longer_delay_is_in_doubt_until_its_written_windows_have_closed() {
+    for is_in_place in [false, true] {
+        let copy = || exact(|builder| builder.stream::<String, i64>("payments").to("decisions2"));
+        let mut run = Minutes::new(final_minutes(0, false), copy()).await;
+        let live = if is_in_place {
+            close(run.apps.remove(0)).await;
+            run.apps.push(run.site.up(run.site.v(1), copy()).await);
+            "v1"
+        } else {
+            run.site.promote("v2").await;
+            "v2"
+        };
+        let third = run.site.follower("v3", live);
+        run.apps.push(run.site.up(third, final_minutes(5, false)).await);
+        let rejection = run.site.try_promote(Promotion::of("v3")).await.unwrap_err();
+        assert_says(&rejection, "decisions is in doubt: an earlier version has written it");
+        run.process((10..16).map(|n| (n, n))).await;
+        run.site.promote("v3").await;
+        let results = run.results(16).await;
+        assert!(results.is_sorted_by(|a, b| a < b), "{results:?}");
+    }
+}

@@ -36,6 +36,9 @@ pub(super) fn with_program(stored: &Version, program: Program, clock: i64) -> Re
             extend(&mut version.incomplete_until, output, clock.saturating_add(ms));
         }
     }
+    if !is_follower && clock > 0 {
+        version.dropped = stored.dropped_by(&program, clock);
+    }
     version.program = program;
     Ok(version)
 }
@@ -53,6 +56,9 @@ fn added_memory_ms(old: &BTreeMap<String, Needs>, new: &BTreeMap<String, Needs>)
 pub(super) fn merge(stored: &mut Version, own: &Version) {
     for (output, clock) in &own.redeployed_until {
         extend(&mut stored.redeployed_until, output, *clock);
+    }
+    for (output, time) in &own.dropped {
+        extend(&mut stored.dropped, output, *time);
     }
     for (output, clock) in &own.incomplete_until {
         extend(&mut stored.incomplete_until, output, *clock);
