@@ -18,7 +18,7 @@ pub(super) fn graph_options(part: GraphPart<'_>, now_ms: i64) -> GraphOptions<'_
     GraphOptions {
         part,
         tracks_effects: !matches!(part, GraphPart::Source(_)),
-        keeps_decoded: false,
+        keeps_decoded: true,
         merges_updates: false,
         prevents_late_results: true,
         complete_until: None,

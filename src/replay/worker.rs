@@ -184,6 +184,8 @@ impl<'a> Worker<'a> {
         }
         if job.is_long {
             graph.state().return_row_cache();
+            // A flush makes operators free the decoded rows that no longer fit.
+            graph.flush_caches().map_err(|e| task.failure(*e))?;
         }
         let status = TaskStatus {
             due: task.next_due_time(),

@@ -17,6 +17,7 @@ mod commit_when_idle;
 mod completeness;
 mod connect;
 mod decoded_aggregates;
+mod decoded_rolling;
 mod deferred_results;
 mod deprecated_names;
 mod due_work;

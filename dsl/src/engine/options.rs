@@ -31,8 +31,8 @@ pub struct GraphOptions<'a> {
     pub part: GraphPart<'a>,
     /// Adds a header to each dead letter that says whether it can be replayed.
     pub tracks_effects: bool,
-    /// Lets aggregations keep their cached aggregates deserialized. The caller must then call `flush_caches` before it
-    /// reads a store, and must close the graph when it discards the uncommitted writes of the stores.
+    /// Lets aggregations and rolling features delay encoding their state. The caller must then call `flush_caches` before
+    /// it reads a store, and must close the graph when it discards the uncommitted writes of the stores.
     pub keeps_decoded: bool,
     /// Lets `top_n` send only the last list of a group. The caller must then call `before_promise` before it promises a stamp.
     pub merges_updates: bool,

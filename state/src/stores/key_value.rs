@@ -4,7 +4,7 @@ use std::{ops::Bound, rc::Rc};
 use crate::{
     Headers, RecordContext, Result, RowList, StoreIndex, StoreKind, UpdateContext,
     format::keys::hash_of,
-    rows::table::ScannedRow,
+    rows::table::{DecodedSize, ScannedRow},
     stores::core::{CacheFlushTarget, CachedUpdate, Core, Refresh},
 };
 
@@ -59,6 +59,21 @@ impl KeyValueStore {
     #[doc(hidden)]
     pub fn skip_old_values(&self) {
         self.core.table.borrow_mut().keeps_old_values = false;
+    }
+    /// Returns the current budget of the store's row cache.
+    #[doc(hidden)]
+    pub fn row_cache_bytes(&self) -> usize {
+        self.core.table.borrow().clean_budget_bytes
+    }
+    /// States that an operator keeps decoded rows, whose `bytes` are taken from the row cache. Those that it has yet to
+    /// write count as cached updates and as uncommitted writes.
+    #[doc(hidden)]
+    pub fn set_decoded_size(&self, bytes: usize, unwritten_rows: usize, unwritten_bytes: usize) {
+        self.core.table.borrow_mut().decoded = DecodedSize {
+            bytes,
+            unwritten_rows,
+            unwritten_bytes,
+        };
     }
     /// Replaces `value` with the row's value and returns its timestamp, or `None` if there is no row.
     pub fn get(&self, key: &[u8], value: &mut Vec<u8>) -> Result<Option<i64>> {

@@ -455,10 +455,11 @@ impl TaskState {
         self.inner.cores.iter().any(|core| core.cache_is_full())
     }
 
-    /// Returns the number of updates in the record cache of a store.
+    /// Returns the number of updates in the record cache of a store, or that its operator has yet to write.
     #[doc(hidden)]
     pub fn cached_updates(&self, store: StoreIndex) -> usize {
-        self.core(store).map_or(0, |core| core.table.borrow().pending_count())
+        let table = self.core(store).map(|core| core.table.borrow());
+        table.map_or(0, |table| table.pending_count() + table.decoded.unwritten_rows)
     }
 
     /// Returns the budget of a store's record cache.

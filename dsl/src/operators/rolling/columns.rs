@@ -1,8 +1,8 @@
 //! Features as named columns, for rows that go to a topic or a file.
 use std::{
     any::{Any, TypeId},
+    borrow::Cow,
     fmt,
-    ops::Range,
 };
 
 use serde::{
@@ -15,6 +15,7 @@ use serde_json::Value as Json;
 use super::{
     features::{Features, Value},
     layout::Plan,
+    names::Names,
     partial::Kind,
     query::Assembler,
 };
@@ -87,19 +88,11 @@ impl Cell {
 /// The columns of a definition.
 #[derive(Default)]
 pub(super) struct Columns {
-    /// All names in one buffer, so that a row copies them at once.
-    names: String,
+    names: Names,
     all: Vec<Column>,
 }
 
-impl Columns {
-    fn name(&self, column: &Column) -> &str {
-        &self.names[column.name.clone()]
-    }
-}
-
 struct Column {
-    name: Range<usize>,
     /// Indexes into `Plan::inputs`, into `Features::values` and, for a `last` feature, into its list of values.
     input: usize,
     feature: usize,
@@ -130,14 +123,12 @@ impl Plan {
             };
             // If the user has listed a horizon twice, create its columns only once.
             let first = names.first().map(String::as_str);
-            if columns.all.iter().any(|column| Some(columns.name(column)) == first) {
+            if columns.names.iter().any(|name| Some(name) == first) {
                 continue;
             }
             for (element, name) in names.iter().enumerate() {
-                let start = columns.names.len();
-                columns.names.push_str(name);
+                columns.names.push(name);
                 columns.all.push(Column {
-                    name: start..columns.names.len(),
                     input,
                     feature,
                     element,
@@ -185,10 +176,9 @@ impl Plan {
 /// ```
 #[derive(Default, PartialEq)]
 pub struct FeatureColumns {
-    /// All names in one buffer, so that a row needs only two allocations and shares nothing between threads.
-    names: String,
-    /// Each value, with the offset at which its name ends in `names`.
-    cells: Vec<(usize, Cell)>,
+    /// One name for each cell.
+    names: Cow<'static, Names>,
+    cells: Vec<Cell>,
 }
 
 crate::json_serde!(FeatureColumns);
@@ -196,11 +186,7 @@ crate::json_serde!(FeatureColumns);
 /// Keeps the capacity, because [`and`](FeatureColumns::and) often follows.
 impl Clone for FeatureColumns {
     fn clone(&self) -> Self {
-        let (mut names, mut cells) = (
-            String::with_capacity(self.names.capacity()),
-            Vec::with_capacity(self.cells.capacity()),
-        );
-        names.push_str(&self.names);
+        let (names, mut cells) = (self.names.clone(), Vec::with_capacity(self.cells.capacity()));
         cells.extend_from_slice(&self.cells);
         Self { names, cells }
     }
@@ -210,20 +196,17 @@ impl FeatureColumns {
     /// Appends the features of another operator.
     #[must_use]
     pub fn and(mut self, features: &Features) -> Self {
-        let (Columns { names, all }, start) = (&features.plan.columns, self.names.len());
-        self.names.push_str(names);
-        self.cells.extend(
-            all.iter()
-                .map(|column| (start + column.name.end, features.cell(column))),
-        );
+        let Columns { names, all } = &features.plan.columns;
+        self.names = self.names.and(names);
+        self.cells.extend(all.iter().map(|column| features.cell(column)));
         self
     }
 
     /// Replaces each null, such as the mean of no values, with a number.
     #[must_use]
     pub fn fill_nulls(mut self, number: f64) -> Self {
-        let nulls = self.cells.iter_mut().filter(|(_, cell)| matches!(cell, Cell::Null));
-        nulls.for_each(|(_, cell)| *cell = Cell::Float(number));
+        let nulls = self.cells.iter_mut().filter(|cell| matches!(cell, Cell::Null));
+        nulls.for_each(|cell| *cell = Cell::Float(number));
         self
     }
 
@@ -237,15 +220,9 @@ impl FeatureColumns {
         self.entries().map(|(name, cell)| (name, cell.number()))
     }
 
-    fn push(&mut self, name: &str, cell: Cell) {
-        self.names.push_str(name);
-        self.cells.push((self.names.len(), cell));
-    }
-
+    #[inline]
     fn entries(&self) -> impl ExactSizeIterator<Item = (&str, &Cell)> {
-        let mut start = 0;
-        let cells = self.cells.iter();
-        cells.map(move |(end, cell)| (&self.names[std::mem::replace(&mut start, *end)..*end], cell))
+        self.names.iter().zip(&self.cells)
     }
 }
 
@@ -282,9 +259,9 @@ impl Topology {
         for assembler in self.all_stores().filter_map(|store| self.assembler(&store.spec.name)) {
             if let Some(Assembler { serde, .. }) = (&*assembler as &dyn Any).downcast_ref() {
                 let plan = &serde.plan;
-                for column in &plan.columns.all {
-                    sample.push(plan.columns.name(column), plan.inputs[column.input].sample.clone());
-                }
+                sample.names = sample.names.and(&plan.columns.names);
+                let cells = plan.columns.all.iter().map(|column| &plan.inputs[column.input].sample);
+                sample.cells.extend(cells.cloned());
             }
         }
         sample
@@ -300,13 +277,8 @@ impl fmt::Debug for FeatureColumns {
 /// The same map as that of [`columns`](Features::columns).
 impl Serialize for Features {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let columns = &self.plan.columns;
-        to.collect_map(
-            columns
-                .all
-                .iter()
-                .map(|column| (columns.name(column), self.cell(column))),
-        )
+        let Columns { names, all } = &self.plan.columns;
+        to.collect_map(names.iter().zip(all.iter().map(|column| self.cell(column))))
     }
 }
 
@@ -347,15 +319,16 @@ impl<'de> Visitor<'de> for ColumnsVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<FeatureColumns, A::Error> {
         // Neither JSON nor a flattened map gives a size hint.
-        let (mut names, mut cells) = (String::with_capacity(384), Vec::with_capacity(16));
+        let (mut names, mut cells) = (Names::buffer(), Vec::with_capacity(16));
         while map.next_key_seed(AppendName(&mut names))?.is_some() {
-            cells.push((names.len(), map.next_value()?));
+            cells.push(map.next_value()?);
         }
+        let names = names.share();
         Ok(FeatureColumns { names, cells })
     }
 }
 
-struct AppendName<'a>(&'a mut String);
+struct AppendName<'a>(&'a mut Names);
 
 impl<'de> DeserializeSeed<'de> for AppendName<'_> {
     type Value = ();
@@ -373,7 +346,7 @@ impl Visitor<'_> for AppendName<'_> {
     }
 
     fn visit_str<E>(self, name: &str) -> Result<(), E> {
-        self.0.push_str(name);
+        self.0.push(name);
         Ok(())
     }
 }

@@ -145,6 +145,10 @@ impl Counter {
         }
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.counts.capacity() * size_of::<(i64, u64)>()
+    }
+
     fn adjust_count(&mut self, time: i64, delta: i64) {
         let period = time / self.period;
         match self.counts.iter_mut().find(|(known, _)| *known == period) {
@@ -212,6 +216,8 @@ impl Counter {
 
     /// Counts a new record, before its rows are written.
     pub(super) fn add(&mut self, rows: &mut Rows, time: i64, cells: &[u8]) -> Result<()> {
+        // The counter stays in memory until the key's next record, which has no use for these values.
+        self.reordered = FxHashMap::default();
         let previous = match Occurrence::read(cells, self.slot)?.filter(|_| time >= self.start) {
             Some(new) if self.horizon.delay == 0 => new.previous,
             Some(new) if time < self.end => rows.last_seen_in(self.slot, new.value, &(self.start..self.end))?,

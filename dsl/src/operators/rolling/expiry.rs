@@ -55,7 +55,8 @@ impl IdleKeys {
         Ok(self.store.put(&index_key(due, key), Some(&[]), -1, context)?)
     }
 
-    /// Moves an index row to an earlier time if the retention has become shorter.
+    /// Moves an index row to an earlier time if the retention has become shorter. The head row may be outdated, but
+    /// that only makes the time too early, and `expire` checks it again.
     pub(super) fn reschedule(&self, row_key: &[u8], rows: &mut Rows, context: &dyn UpdateContext) -> Result<()> {
         let mut fields = Reader(row_key.get(1..).unwrap_or_default());
         let (due, key) = (fields.long()?, fields.0);
@@ -72,10 +73,12 @@ impl IdleKeys {
         self.next_due.get() <= now.min(NEVER - 1)
     }
 
-    /// `purge` deletes expired entries of a key that stays, and returns whether it has finished.
+    /// `evict` brings the rows of a key up to date. `purge` deletes expired entries of a key that stays, and returns
+    /// whether it has finished.
     pub(super) fn expire(
         &self,
         now: i64,
+        evict: impl Fn(&[u8]) -> Result<()>,
         purge: impl Fn(&[u8]) -> Result<bool>,
         context: &dyn UpdateContext,
         has_time: HasTime<'_>,
@@ -90,6 +93,7 @@ impl IdleKeys {
                 self.lower_next_due(due);
                 break;
             }
+            evict(key)?;
             rows.select(key);
             let newest = rows.get(Row::Head)?.map(History::newest_timestamp).transpose()?;
             if let Some(newest) = newest.filter(|newest| self.expiry_time(*newest) > now) {

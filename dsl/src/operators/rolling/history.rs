@@ -6,7 +6,7 @@ use millstream_state::UpdateContext;
 use super::{
     distinct::{Counter, Occurrence},
     layout::{Horizon, Layout},
-    log::Log,
+    log::{Log, MAX_VARINT_BYTES},
     partial::{Partial, cell},
     rows::{LogKind, Result, Row, Rows},
 };
@@ -72,6 +72,23 @@ impl History {
         self.tiles.write(head);
         put_varint(layout.generation, head);
         self.counters.iter().for_each(|counter| counter.write(head));
+    }
+
+    /// Returns an upper bound for what [`write`](Self::write) writes, without the counters.
+    pub(super) fn max_bytes(&self) -> usize {
+        size_of::<i64>() + self.records.max_bytes() + self.tiles.max_bytes() + MAX_VARINT_BYTES
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        let counters: usize = self.counters.iter().map(Counter::memory_bytes).sum();
+        self.records.heap_bytes() + self.tiles.heap_bytes() + counters
+    }
+
+    /// Copies all but the counters.
+    pub(super) fn copy_logs_from(&mut self, other: &Self) {
+        self.newest = other.newest;
+        self.records.copy_from(&other.records);
+        self.tiles.copy_from(&other.tiles);
     }
 
     /// Whether the logs still have all entries that are needed for the horizon of a record at `time`.

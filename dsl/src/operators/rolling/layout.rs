@@ -3,7 +3,11 @@
 //! An *input* is a value that is extracted from each record. A log entry has one *cell*, an encoded partial aggregate,
 //! per input. The cell's position is the input's *slot*. The catalog row assigns slots by name and never reuses a slot,
 //! so features can be added, removed and reordered without rewriting rows. `mod.rs` defines horizon and tile.
-use std::{iter::once, ops::Range, sync::Arc};
+use std::{
+    iter::{from_fn, once},
+    ops::Range,
+    sync::Arc,
+};
 
 use millstream_state::KeyValueStore;
 
@@ -317,7 +321,7 @@ impl Layout {
 
     /// Like [`add`](Self::add), for consecutive entries of `length` bytes each, whose cells start at `offset`. It sums
     /// one slot at a time with `Sum::add_short`. From the first slot where that fails, it adds entry by entry.
-    #[inline]
+    #[inline(never)]
     pub(super) fn add_all(
         &self,
         totals: &mut [Partial],
@@ -325,7 +329,11 @@ impl Layout {
         length: usize,
         mut offset: usize,
     ) -> Result<()> {
-        let cells_at = |offset: usize| entries.chunks_exact(length).map(move |entry| &entry[offset..]);
+        // `chunks_exact` would divide, which takes as long as adding the entries.
+        let cells_at = |offset: usize| {
+            let mut rest = entries;
+            from_fn(move || rest.split_off(..length)?.get(offset..))
+        };
         for (slot, sum) in self.sums.iter().enumerate().take(totals.len()) {
             match sum.and_then(|sum| sum.add_short(&mut totals[slot], cells_at(offset))) {
                 Some(bytes) => offset += bytes,

@@ -19,9 +19,8 @@ use super::{
 };
 use crate::serde::framing::{Malformed, Reader, put_field, put_varint};
 
+pub(super) const MAX_VARINT_BYTES: usize = 10;
 const PAGE_ENTRIES: u64 = 16;
-/// Logs with more pages use the page cache.
-const LONG_LOG_PAGES: u64 = 32;
 /// Fewer entries fill a page if they have this size.
 const PAGE_BYTES: usize = 32 << 10;
 /// A page has only as many summaries as fit in this size, because Kafka accepts 1 MiB by default.
@@ -181,13 +180,25 @@ impl Log {
         put_field(Some(&self.tail), head);
     }
 
+    /// Returns an upper bound for what [`write`](Self::write) appends.
+    pub(super) fn max_bytes(&self) -> usize {
+        self.tail.len() + 7 * MAX_VARINT_BYTES
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.tail.capacity()
+    }
+
+    /// Like `clone_from`, with the buffer that `self` has.
+    pub(super) fn copy_from(&mut self, other: &Self) {
+        let (pages, mut tail) = (other.pages.clone(), std::mem::take(&mut self.tail));
+        tail.clone_from(&other.tail);
+        *self = Self { pages, tail, ..*other };
+    }
+
     /// Reads a page. A page is missing only if its key has expired, and a crash came before the head row was deleted.
-    fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<Vec<u8>>>> {
-        rows.page(
-            self.log_kind,
-            number,
-            self.pages.end - self.pages.start > LONG_LOG_PAGES,
-        )
+    fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<[u8]>>> {
+        rows.page(self.log_kind, number)
     }
 
     /// Returns an arrival number that is higher than those of earlier entries with this time. Only entries with the

@@ -56,6 +56,17 @@ struct Definition<K, V, W> {
     output: Output<V, W>,
 }
 
+/// Empty until the first record, and while a record is processed.
+type UpdateCell = Cell<Option<Box<Update>>>;
+
+/// Calls `f` if the operator has had a record. Otherwise its cache is empty.
+fn if_open(cell: &UpdateCell, f: impl FnOnce(&mut Update) -> Result<()>) -> Result<()> {
+    let mut update = cell.take();
+    let result = update.as_deref_mut().map_or(Ok(()), f);
+    cell.set(update);
+    result
+}
+
 struct Operator<K, V, W> {
     definition: Arc<Definition<K, V, W>>,
     store: Rc<KeyValueStore>,
@@ -64,7 +75,9 @@ struct Operator<K, V, W> {
     idle: IdleKeys,
     sweep: Sweep,
     incomplete_until: Rc<Cell<i64>>,
-    update: Cell<Option<Box<Update>>>,
+    update: Rc<UpdateCell>,
+    /// Whether no other operator reads the store.
+    owns_store: bool,
     children: Children<K, W>,
     late: Option<Children<K, V>>,
 }
@@ -116,7 +129,8 @@ impl<V: 'static> Rolling<V> {
                 store,
                 clock: Clock::default(),
                 incomplete_until: scope.context().marks.incomplete_until(&plan.name),
-                update: Cell::new(None),
+                update: flushed_at_commits(scope),
+                owns_store: scope.owns_stores,
                 late: scope.take_late(),
                 children: scope.children()?,
             };
@@ -127,6 +141,13 @@ impl<V: 'static> Rolling<V> {
         });
         (store, (topology::Operator::rolling(timing), factory))
     }
+}
+
+fn flushed_at_commits(scope: &mut NodeScope<'_>) -> Rc<UpdateCell> {
+    let (name, update) = (scope.name().clone(), Rc::<UpdateCell>::default());
+    let flushed = update.clone();
+    scope.on_flush(move |cx| if_open(&flushed, |update| update.flush(cx)).map_err(|fault| fault.in_node(&name)));
+    update
 }
 
 /// The offset metadata records when this operator was added to the application (`Mark::AddedAt`). Once the store's list
@@ -202,9 +223,18 @@ impl<K, V, W> Operator<K, V, W> {
             update.limit_completeness(self.incomplete_until.get())?;
             update.evaluate(time, cutoff, emitted.is_some(), extract)?;
             let result = emitted.map(|value| (output.map)(value, &update.features, &mut update.withheld));
-            update.store(&self.idle, cutoff, &cx.update_context(time, record.headers))?;
+            let context = cx.update_context(time, record.headers);
+            update.store(
+                cx,
+                &self.idle,
+                (cutoff, self.owns_store && cx.keeps_decoded()),
+                &context,
+            )?;
             Ok(Outcome::Stored(result))
         });
+        if !matches!(result, Ok(Ok(_))) {
+            update.roll_back();
+        }
         self.update.set(Some(update));
         result?.map_err(failed)
     }
@@ -255,6 +285,7 @@ impl<K, V, W> Operator<K, V, W> {
         let erased = cx.call(&plan.name, || -> Result<()> {
             let mut bytes = Vec::new();
             write_key(&**key, record.key, &mut bytes).map_err(RollingError::Unwritable)?;
+            if_open(&self.update, |update| update.evict(cx, &bytes))?;
             self.idle
                 .erase(&bytes, &cx.update_context(record.timestamp, record.headers))
         });
@@ -330,6 +361,7 @@ impl<K, V, W> TimedOperator for Operator<K, V, W> {
             self.update.set(Some(update));
             is_done
         };
-        self.idle.expire(now, purge, &context, has_time).map_err(failed)
+        let evict = |key: &[u8]| if_open(&self.update, |update| update.evict(cx, key));
+        self.idle.expire(now, evict, purge, &context, has_time).map_err(failed)
     }
 }

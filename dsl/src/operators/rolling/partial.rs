@@ -111,7 +111,8 @@ impl Sum {
                 }
                 match total {
                     Partial::Float(old_sum, old_count) => (*old_sum, *old_count) = (sum, count),
-                    _ => *total = Partial::Float(sum, count),
+                    // An assignment would drop first, and that call would keep `sum` out of a register in the loop.
+                    _ => drop(std::mem::replace(total, Partial::Float(sum, count))),
                 }
                 Some(10)
             }
@@ -247,11 +248,20 @@ impl Kind {
         Ok(())
     }
 
+    #[inline]
     pub(super) fn merge(&self, total: &mut Partial, other: &Partial) {
         match (self, other) {
+            (_, Partial::Empty) => {}
             (Self::Count, Partial::Int(n)) => add_int(Op::Sum, total, *n),
             (Self::Int(op), Partial::Int(n)) => add_int(*op, total, *n),
             (Self::Float(op), Partial::Float(x, count)) => add_float(*op, total, *x, *count),
+            _ => self.merge_compound(total, other),
+        }
+    }
+
+    #[inline(never)]
+    fn merge_compound(&self, total: &mut Partial, other: &Partial) {
+        match (self, other) {
             (Self::Fold(fold), Partial::Folded(other)) => match total {
                 Partial::Folded(total) => fold.merge(total, other),
                 _ => *total = Partial::Folded(fold.copy(Some(other))),

@@ -2,7 +2,6 @@
 use std::{ops::Range, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, StateError, UpdateContext};
-use rustc_hash::FxHashMap;
 
 use crate::{
     engine::{ProcessError, ProcessErrorKind},
@@ -19,7 +18,12 @@ use crate::{
     topology::AssembleError,
 };
 
-const PAGE_CACHE_BYTES: usize = 1 << 20;
+/// The limits for the pages of one key in memory. A record reads only a few pages of a long log, and these change slowly.
+const MAX_HELD_PAGES: usize = 256;
+const MAX_HELD_BYTES: usize = 1 << 20;
+const MAX_PREFETCHED_PAGES: usize = 10;
+/// The reference counts of a page and the overhead of its allocation.
+const PAGE_OVERHEAD_BYTES: usize = 32;
 const VALUE: u8 = 2;
 
 /// If `row_key` belongs to a distinct value, returns its slot: the position that identifies its distinct count.
@@ -102,12 +106,52 @@ pub(super) enum Row<'a> {
     Head,
 }
 
-/// Caches the pages of keys with long logs. Each record rereads the same few pages, and the store's own row cache does
-/// not admit them once it is full.
+/// Copies of some pages of one key.
 #[derive(Default)]
-struct PageCache {
-    pages: FxHashMap<Vec<u8>, Rc<Vec<u8>>>,
+pub(super) struct Pages {
+    /// Sorted by [`id`](Self::id).
+    rows: Vec<(u64, Rc<[u8]>)>,
     bytes: usize,
+}
+
+impl Pages {
+    fn id(log_kind: LogKind, number: u64) -> u64 {
+        number << 1 | log_kind as u64
+    }
+
+    #[inline]
+    fn find(&self, id: u64) -> std::result::Result<usize, usize> {
+        self.rows.binary_search_by_key(&id, |(id, _)| *id)
+    }
+
+    fn insert(&mut self, id: u64, row: Rc<[u8]>) {
+        if self.rows.len() >= MAX_HELD_PAGES || self.bytes > MAX_HELD_BYTES {
+            *self = Self::default();
+        }
+        self.remove(id);
+        self.bytes += row.len() + PAGE_OVERHEAD_BYTES;
+        let (Ok(index) | Err(index)) = self.find(id);
+        self.rows.insert(index, (id, row));
+    }
+
+    fn remove(&mut self, id: u64) {
+        if let Ok(index) = self.find(id) {
+            self.bytes -= self.rows.remove(index).1.len() + PAGE_OVERHEAD_BYTES;
+        }
+    }
+
+    /// Loads the summaries of a short log into the CPU cache at once. A walk would wait for them one after the other.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        if self.rows.len() <= MAX_PREFETCHED_PAGES {
+            let starts = self.rows.iter().filter_map(|(_, row)| row.first());
+            std::hint::black_box(starts.fold(0, |all, byte| all | byte));
+        }
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.bytes + self.rows.capacity() * size_of::<(u64, Rc<[u8]>)>()
+    }
 }
 
 pub(super) struct Rows {
@@ -115,9 +159,9 @@ pub(super) struct Rows {
     prefix_len: usize,
     key: Vec<u8>,
     value: Vec<u8>,
-    /// The last page that was read. Its buffer is reused unless a caller still has it.
-    page: Rc<Vec<u8>>,
-    cache: PageCache,
+    pub(super) pages: Pages,
+    /// Whether a row of the selected key has been written or has become obsolete.
+    pub(super) has_changes: bool,
     /// Row keys to delete once the head is written.
     obsolete: Vec<Vec<u8>>,
 }
@@ -129,8 +173,8 @@ impl Rows {
             prefix_len: 0,
             key: Vec::new(),
             value: Vec::new(),
-            page: Rc::default(),
-            cache: PageCache::default(),
+            pages: Pages::default(),
+            has_changes: false,
             obsolete: Vec::new(),
         }
     }
@@ -140,6 +184,12 @@ impl Rows {
         write_prefix(key, &mut self.key);
         self.prefix_len = self.key.len();
         self.obsolete.clear();
+        (self.pages, self.has_changes) = (Pages::default(), false);
+    }
+
+    /// Returns the length of the head's row key.
+    pub(super) fn head_key_bytes(&self) -> usize {
+        self.prefix_len + 1
     }
 
     #[inline(always)]
@@ -190,35 +240,38 @@ impl Rows {
         }
     }
 
-    pub(super) fn page(&mut self, log_kind: LogKind, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
-        self.seek(Row::Page(log_kind, number));
-        if cache && let Some(page) = self.cache.pages.get(&self.key) {
-            return Ok(Some(page.clone()));
+    #[inline]
+    pub(super) fn page(&mut self, log_kind: LogKind, number: u64) -> Result<Option<Rc<[u8]>>> {
+        match self.pages.find(Pages::id(log_kind, number)) {
+            Ok(index) => Ok(Some(self.pages.rows[index].1.clone())),
+            Err(_) => self.load_page(log_kind, number),
         }
-        if self.store.get(&self.key, Rc::make_mut(&mut self.page))?.is_none() {
-            return Ok(None);
+    }
+
+    fn load_page(&mut self, log_kind: LogKind, number: u64) -> Result<Option<Rc<[u8]>>> {
+        let page = self.get(Row::Page(log_kind, number))?.map(Rc::<[u8]>::from);
+        if let Some(page) = &page {
+            self.pages.insert(Pages::id(log_kind, number), page.clone());
         }
-        if cache {
-            if self.cache.bytes > PAGE_CACHE_BYTES {
-                self.cache = PageCache::default();
-            }
-            self.cache.bytes += self.key.len() + self.page.len();
-            self.cache.pages.insert(self.key.clone(), Rc::new(self.page.to_vec()));
-        }
-        Ok(Some(self.page.clone()))
+        Ok(page)
     }
 
     pub(super) fn put(&mut self, row: Row<'_>, value: &[u8], context: &dyn UpdateContext) -> Result<()> {
         self.seek(row);
-        if matches!(row, Row::Page(..)) {
-            // A purge rewrites pages, and a key that was deleted reuses page numbers from 0.
-            self.cache.pages.remove(&self.key);
+        self.has_changes = true;
+        self.store.put(&self.key, Some(value), -1, context)?;
+        if let Row::Page(log_kind, number) = row {
+            self.pages.insert(Pages::id(log_kind, number), value.into());
         }
-        Ok(self.store.put(&self.key, Some(value), -1, context)?)
+        Ok(())
     }
 
     pub(super) fn delete_later(&mut self, row: Row<'_>) {
         self.seek(row);
+        self.has_changes = true;
+        if let Row::Page(log_kind, number) = row {
+            self.pages.remove(Pages::id(log_kind, number));
+        }
         self.obsolete.push(self.key.clone());
     }
 

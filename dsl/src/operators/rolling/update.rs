@@ -2,9 +2,10 @@
 //! a value extracted from the record. It is stored as a *cell*, at the position called its *slot*.
 use std::sync::Arc;
 
-use millstream_state::UpdateContext;
+use millstream_state::{Admission, UpdateContext};
 
 use super::{
+    cache::{KeyCache, Unwritten, WriteHead},
     catalog::Catalog,
     distinct::Occurrence,
     evaluate::Bands,
@@ -17,7 +18,7 @@ use super::{
     rows::{Result, Row, Rows},
 };
 use crate::{
-    engine::mutants::is_injected,
+    engine::{TaskContext, mutants::is_injected},
     serde::framing::{Reader, put_field},
 };
 
@@ -26,13 +27,14 @@ const NULL_CELL: u8 = 0;
 /// A purge leaves the entries that have only just expired to the next record of their key.
 const PURGE_DELAY_MS: i64 = 1_000;
 
-/// The state for processing one record. Only `layout` and the page cache carry information over to the next record.
+/// The state for processing one record. Only `layout` and `cache` carry information over to the next record.
 pub(super) struct Update {
     layout: Layout,
     /// The changed list of features, if it has yet to be written to the store.
     catalog: Option<Catalog>,
     pub(super) rows: Rows,
     history: History,
+    cache: KeyCache,
     bands: Bands,
     pub(super) features: Features,
     pub(super) key: Vec<u8>,
@@ -52,6 +54,7 @@ impl Update {
             layout,
             catalog,
             rows,
+            cache: KeyCache::default(),
             bands: Bands::default(),
             features: Features::new(plan),
             key: Vec::new(),
@@ -129,9 +132,11 @@ impl Update {
         is_emitted: bool,
         extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>,
     ) -> Result<()> {
-        match self.rows.get(Row::Head)? {
-            Some(head) => self.history.read(&self.layout, head)?,
-            None => self.history.clear(&self.layout, cutoff),
+        if !self.cache.take(&self.key, &mut self.history, &mut self.rows.pages) {
+            match self.rows.get(Row::Head)? {
+                Some(head) => self.history.read(&self.layout, head)?,
+                None => self.history.clear(&self.layout, cutoff),
+            }
         }
         self.make_cells(time, extract)?;
         self.withheld.clear();
@@ -202,7 +207,7 @@ impl Update {
         Ok(())
     }
 
-    /// Runs one step of [`History::purge`] for a key.
+    /// Runs one step of [`History::purge`] for a key that is not in the cache.
     pub(super) fn purge(&mut self, key: &[u8], cutoff: i64, context: &dyn UpdateContext) -> Result<bool> {
         self.write_catalog(context)?;
         self.rows.select(key);
@@ -216,8 +221,15 @@ impl Update {
         self.history.purge(&mut self.rows, &self.layout, cutoff, context)
     }
 
-    /// Writes the record that `evaluate` has prepared. `cutoff` is the oldest timestamp that can still have a result.
-    pub(super) fn store(&mut self, idle_keys: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
+    /// Stores the record that `evaluate` has prepared. `cutoff` is the oldest timestamp that can still have a result.
+    /// If `may_defer` is set, the head may stay unwritten until [`flush`](Self::flush).
+    pub(super) fn store(
+        &mut self,
+        cx: &TaskContext,
+        idle_keys: &IdleKeys,
+        (cutoff, may_defer): (i64, bool),
+        context: &dyn UpdateContext,
+    ) -> Result<()> {
         let time = context.timestamp();
         self.write_catalog(context)?;
         if !self.withheld.is_empty() {
@@ -229,7 +241,8 @@ impl Update {
         for counter in &mut history.counters {
             counter.add(rows, time, &self.cells)?;
         }
-        if history.newest < 0 {
+        let is_new = history.newest < 0;
+        if is_new {
             idle_keys.schedule(&self.key, time, context)?;
         }
         history.newest = history.newest.max(time);
@@ -240,8 +253,29 @@ impl Update {
             cutoff.min(time)
         };
         history.trim_and_seal(rows, layout, keep_from, context)?;
-        history.write(layout, &mut self.buffer);
+        // Distinct values have rows that must follow the head.
+        let changes_only_head = !is_new && !rows.has_changes && history.counters.is_empty();
+        let bytes = rows.head_key_bytes() + history.max_bytes();
+        // The changelog can reject a large row. A handler can skip the record only if that happens now.
+        let can_wait = bytes <= Admission::UNCHECKED_BYTES || cx.errors_stop_task();
+        let unwritten = (may_defer && changes_only_head && can_wait).then_some(Unwritten { time, bytes });
+        if unwritten.is_none() {
+            self.write_rows(context)?;
+        }
+        let state = (&mut self.history, &mut self.rows.pages);
+        self.cache.keep(&self.layout, &self.key, state, unwritten);
+        let (budget, key) = (self.cache_budget(), std::mem::take(&mut self.key));
+        let shrunk = self.with_cache(cx, |cache, write| cache.shrink(budget, &key, write));
+        self.key = key;
+        shrunk
+    }
+
+    /// Writes the head, and then the changes that must follow it.
+    fn write_rows(&mut self, context: &dyn UpdateContext) -> Result<()> {
+        let (layout, rows, time) = (&self.layout, &mut self.rows, context.timestamp());
+        self.history.write(layout, &mut self.buffer);
         rows.put(Row::Head, &self.buffer, context)?;
+        self.cache.mark_written();
         rows.delete_obsolete(context)?;
         for (index, slot) in layout.distinct_slots() {
             match Occurrence::read(&self.cells, index)? {
@@ -253,6 +287,45 @@ impl Update {
             }
         }
         Ok(())
+    }
+
+    /// Must follow each record that has failed after the start of `evaluate`.
+    pub(super) fn roll_back(&mut self) {
+        self.cache.roll_back();
+        self.cache.report_to(&self.rows.store);
+    }
+
+    /// Returns the cache's part of the row cache. The rows of distinct values are larger than the logs, and need the rest.
+    fn cache_budget(&self) -> usize {
+        let quarters = if self.layout.distinct.is_empty() { 3 } else { 1 };
+        self.rows.store.row_cache_bytes() / 4 * quarters
+    }
+
+    #[inline]
+    fn with_cache(
+        &mut self,
+        cx: &TaskContext,
+        f: impl FnOnce(&mut KeyCache, WriteHead<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let result = f(&mut self.cache, &mut |key, history, time| {
+            history.write(&self.layout, &mut self.buffer);
+            self.rows.select(key);
+            let context = cx.update_context(time, cx.no_headers());
+            self.rows.put(Row::Head, &self.buffer, &context)
+        });
+        self.cache.report_to(&self.rows.store);
+        result
+    }
+
+    /// Writes all unwritten heads.
+    pub(super) fn flush(&mut self, cx: &TaskContext) -> Result<()> {
+        let budget = self.cache_budget();
+        self.with_cache(cx, |cache, write| cache.flush(budget, write))
+    }
+
+    /// Must precede any other access to the rows of a key.
+    pub(super) fn evict(&mut self, cx: &TaskContext, key: &[u8]) -> Result<()> {
+        self.with_cache(cx, |cache, write| cache.evict(key, write))
     }
 }
 

@@ -80,3 +80,16 @@ fn feature_columns_reports_the_types_of_nullable_columns() {
     let types = ["card_refund_1h", "card_mean_lt1d", "all_sum_0ms", "card_text_1s"];
     assert_eq!(types.map(|name| sample[name].to_string()), ["0", "0.0", "0.0", r#""""#]);
 }
+
+/// The lists have the same text, and there are more of them than a process shares.
+#[test]
+fn rows_share_only_equal_names() {
+    let letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMN";
+    let texts = Vec::from_iter((0..40).map(|n| format!(r#"{{"{}":1,"{}":2}}"#, &letters[..n], &letters[n..])));
+    let read = |text: &str| serde_json::from_str::<FeatureColumns>(text).unwrap();
+    for text in texts.iter().chain(texts.iter().rev()) {
+        assert_eq!(serde_json::to_string(&read(text)).unwrap(), *text);
+    }
+    assert_ne!(read(&texts[1]), read(&texts[2]));
+    assert_eq!(read("{}"), FeatureColumns::default());
+}

@@ -56,6 +56,15 @@ impl ScannedRow {
     }
 }
 
+/// The rows that an operator keeps decoded outside the table, but within its budget.
+#[derive(Default)]
+pub(crate) struct DecodedSize {
+    pub(crate) bytes: usize,
+    /// The rows that the operator writes at the next flush, and their encoded size.
+    pub(crate) unwritten_rows: usize,
+    pub(crate) unwritten_bytes: usize,
+}
+
 /// Dirty rows in the order of their keys, with their positions.
 type SortedDirtyRows = BTreeMap<Key, usize>;
 
@@ -82,7 +91,8 @@ pub(crate) struct Table {
     pub(crate) reloaded_rows: u64,
     dirty_bytes: usize,
     bytes: usize,
-    clean_budget_bytes: usize,
+    pub(crate) clean_budget_bytes: usize,
+    pub(crate) decoded: DecodedSize,
 }
 
 impl Table {
@@ -103,6 +113,11 @@ impl Table {
     /// a key-value store, but is not worth the memory in a window or session store.
     fn drops_deleted_rows(&self) -> bool {
         self.groups.suffix_bytes() > 0
+    }
+
+    /// Returns the part of the budget that decoded rows leave.
+    fn budget_bytes(&self) -> usize {
+        self.clean_budget_bytes.saturating_sub(self.decoded.bytes)
     }
 
     /// Loads the rows with these key hashes, and their pending updates, into the CPU cache.
@@ -133,7 +148,7 @@ impl Table {
         }
         let found = self.read(database, key, out)?;
         self.reloaded_rows += u64::from(found.is_some());
-        if self.bytes < self.clean_budget_bytes {
+        if self.bytes < self.budget_bytes() {
             self.insert_clean((key, hash), found.map(|time| (out.as_slice(), time)), found.is_none());
         }
         Ok(found)
@@ -487,9 +502,9 @@ impl Table {
     /// Drops the rows whose key is below `expired`. If the table is over its budget, also evicts the rows that were not
     /// used since the last sweep, and then the oldest rows (second-chance eviction).
     fn sweep(&mut self, expired: &[u8]) {
-        let is_over_budget = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
+        let is_over_budget = self.bytes + self.groups.bytes() > self.budget_bytes();
         // A quarter is left free, so that the next commit need not sweep again.
-        let budget = (self.clean_budget_bytes / 4 * 3).saturating_sub(self.groups.bytes());
+        let budget = (self.budget_bytes() / 4 * 3).saturating_sub(self.groups.bytes());
         let mut excess = if is_over_budget {
             self.overlay.used_bytes(expired).saturating_sub(budget)
         } else {
@@ -668,7 +683,7 @@ impl HeldRows for Table {
         self.prefetched.clear();
         self.dirty_bytes = 0;
         (self.ordered, self.exhausted) = (None, None);
-        let is_over_budget = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
+        let is_over_budget = self.bytes + self.groups.bytes() > self.budget_bytes();
         if self.by_time.bytes() > self.clean_budget_bytes {
             self.by_time.clear();
         }
@@ -695,9 +710,9 @@ impl HeldRows for Table {
         !self.dirty.is_empty()
     }
 
-    /// Includes the updates in the record cache.
+    /// Includes the updates in the record cache, and unwritten rows with their copies in the batch and the memtable.
     fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes + self.pending_bytes()
+        self.dirty_bytes + self.pending_bytes() + 3 * self.decoded.unwritten_bytes
     }
 
     fn set_clean_budget(&mut self, bytes: usize) {
