@@ -82,7 +82,8 @@ async fn an_output_that_returns_with_a_longer_delay_is_in_doubt_until_its_writte
         let mut run = Minutes::new(final_minutes(0, false), copy()).await;
         let live = if is_in_place {
             close(run.apps.remove(0)).await;
-            run.apps.push(run.site.up(run.site.v(1), copy()).await);
+            let app = run.site.v(1).topology_changes(millstream::TopologyChanges::Always);
+            run.apps.push(run.site.up(app, copy()).await);
             "v1"
         } else {
             run.site.promote("v2").await;
