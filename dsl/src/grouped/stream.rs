@@ -492,7 +492,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             .borrow_mut()
             .check_not_always_null(&name, null_check.as_ref());
         let mut variant: Option<Box<dyn Fn() -> Declared>> = None;
-        if let Some(WithoutValues::Plain(make)) = without_values {
+        if let Some(WithoutValues::Plain(make)) = without_values.filter(|_| !self.has_nullable_values()) {
             let (null_check, plan, send_old) = (null_check.clone(), plan.clone(), send_old.clone());
             variant = Some(Box::new(move || make(null_check.clone(), plan.clone(), send_old.get())));
         }
@@ -530,6 +530,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             .borrow_mut()
             .check_not_always_null(&name, null_check.as_ref().filter(|_| drops_nulls));
         let mut variant = None;
+        let without_values = without_values.filter(|_| !self.has_nullable_values());
         // The stream of late records needs their values.
         if let (Some(WithoutValues::Windowed(make)), None) = (without_values, self.late.get()) {
             let null_check = null_check.clone();
@@ -633,6 +634,10 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     }
     pub(super) fn value_serde(&self) -> Option<SharedSerde<V>> {
         self.grouped.value.clone().or_else(|| self.stream.value_serde.clone())
+    }
+    /// A count then needs the values: the serde of its topic may write a null like any other value.
+    fn has_nullable_values(&self) -> bool {
+        self.null_check().is_some_and(|serde| serde.null().is_some())
     }
     /// Returns the serde that identifies null values.
     pub(super) fn null_check(&self) -> Option<SharedSerde<V>> {

@@ -1,6 +1,6 @@
 //! The placeholder that a record has instead of its value, in a repartition topic that feeds only counts.
 //!
-//! A null value stays null, because some counts drop it. `topology/counted_topics.rs` says which topics omit values.
+//! `topology/counted_topics.rs` says which topics omit values.
 use std::{rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -82,11 +82,14 @@ impl SourceWrapper for NeedsValues {
     }
 }
 
-/// Makes a source stop at a placeholder, whatever its serde and its handler. Start-up prevents that, unless the manifest
-/// is lost or its verdict is overridden.
+/// Makes the source of a topic that has omitted values stop at a placeholder, whatever its serde and its handler. Start-up
+/// prevents that, unless its verdict is overridden. In any other topic, the same bytes are a value.
 pub(crate) fn needing_values(source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
     Arc::new(move |scope: &mut NodeScope<'_>| {
         let (name, source) = (scope.name().clone(), source.instantiate(scope)?);
+        if !scope.may_lack_values {
+            return Ok(source);
+        }
         let checked: Rc<dyn SourcePort> = Rc::new(WrappedSource(NeedsValues { name, source }));
         Ok(checked)
     })

@@ -3,12 +3,7 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    slice::from_ref,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 
 use super::{
     history::WarmStart,
@@ -20,7 +15,10 @@ use crate::{
         Admin, Cluster, GroupDescription, Isolation, OffsetToCommit,
         codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
     },
-    dsl::topology::manifest::Exposure,
+    dsl::topology::{
+        changes::{OmittedValues, manifest_of},
+        manifest::{Exposure, Manifest},
+    },
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
@@ -43,7 +41,7 @@ pub(super) struct Recorded {
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     pub(super) reads_compact_offsets: bool,
-    pub(super) topics_without_values: BTreeSet<String>,
+    pub(super) omitted_values: OmittedValues,
     pub(super) whole_since: BTreeMap<String, i64>,
     /// The harmful settings that the internal topics still have.
     pub(super) unrepaired: Vec<Exposure>,
@@ -61,7 +59,7 @@ pub(super) async fn apply(
         pending: None,
         generation: plan.generation,
         reads_compact_offsets: plan.reads_compact_offsets,
-        topics_without_values: plan.topics_without_values.clone(),
+        omitted_values: plan.omitted_values.clone(),
         whole_since: plan.whole_since.clone(),
         unrepaired: Vec::new(),
     };
@@ -100,7 +98,7 @@ pub(super) async fn apply(
                 awaits_tasks: true,
             } => recorded.pending = Some(unrecorded.clone()),
             Action::RecordManifest { unrecorded, .. } => {
-                record_manifest(session, cluster, unrecorded, &mut recorded).await?
+                record_manifest(session, cluster, (plan, unrecorded), &mut recorded).await?
             }
             Action::RequestMove { topics, found } => request_move(session, topics, found)?,
             Action::RequestOutputTopics(topics) => request_output_topics(session.admin, topics),
@@ -208,7 +206,7 @@ fn commit_start_offset(session: &mut Session<'_>, topic: &str) -> AttemptResult 
 async fn record_manifest(
     session: &mut Session<'_>,
     cluster: &Arc<dyn Cluster>,
-    own: &UnrecordedManifest,
+    (plan, own): (&Plan, &UnrecordedManifest),
     recorded: &mut Recorded,
 ) -> AttemptResult {
     let (timer, config, began) = (session.timer, session.config, session.timer.now());
@@ -229,9 +227,14 @@ async fn record_manifest(
     if writer.is_written
         && let Some(first) = session.manifest(&config.application_id).await?.get()
     {
-        require(first.agrees_with(&own.manifest), &config.application_id)?;
+        // The written manifest can list fewer topics without values than the topology has.
+        let declared = Manifest {
+            topics_without_values: manifest_of(&plan.topology, &config.application_id).topics_without_values,
+            ..own.manifest.clone()
+        };
+        require(first.agrees_with(&declared), &config.application_id)?;
         (recorded.generation, recorded.reads_compact_offsets) = (first.generation, first.reads_compact_offsets);
-        recorded.topics_without_values = first.topics_without_values.clone();
+        recorded.omitted_values.now = first.topics_without_values.clone();
         recorded.whole_since.extend(first.whole_since.clone());
     }
     Ok(())

@@ -1,5 +1,11 @@
 //! A repartition topic that feeds only counts has no values, and no deployment loses a count through that.
-use millstream::{ErrorKind, TopologyChanges, prelude::*, unstamped};
+use millstream::{
+    ErrorKind, TopologyChanges,
+    dsl::serde::{Serde, SerdeError},
+    prelude::*,
+    testing::Simulator,
+    unstamped,
+};
 
 use super::{
     backlog::{Input, Output, on_driver, read, record, write},
@@ -13,9 +19,8 @@ const VALUE_BYTES: usize = 300;
 /// What a record has instead of its value.
 const OMITTED: &[u8] = b"\xc1count";
 
-type Pages = KGroupedStream<String, Option<String>>;
+type Pages = KGroupedStream<String, String>;
 
-/// Every tenth click becomes a null value.
 fn clicks(numbers: std::ops::Range<i64>) -> Input {
     let click = |n| record("in", n, &format!("{:x<VALUE_BYTES$}", n % 10), n * 100);
     numbers.map(click).collect()
@@ -23,10 +28,7 @@ fn clicks(numbers: std::ops::Range<i64>) -> Input {
 
 fn pages_of(builder: &StreamsBuilder, source: Consumed<String, String>) -> Pages {
     let clicks = builder.stream(source);
-    let page = |user: &String, click: &String| {
-        let value = Some(click.clone()).filter(|click| !click.starts_with('0'));
-        (format!("page{}", user.len()), value)
-    };
+    let page = |user: &String, click: &String| (format!("page{}", user.len()), click.clone());
     clicks.map(page).group_by_key_with(Grouped::named("pages"))
 }
 
@@ -45,7 +47,7 @@ fn count(pages: &Pages) {
 
 /// Has the stores and topics of [`count`].
 fn count_by_value(pages: &Pages) {
-    let add = |_: &String, click: &Option<String>, n| n + i64::from(click.as_ref().unwrap().len() == VALUE_BYTES);
+    let add = |_: &String, click: &String, n| n + i64::from(click.len() == VALUE_BYTES);
     publish(&pages.aggregate_with(|| 0_i64, add, "views"), String::clone);
 }
 
@@ -99,7 +101,7 @@ async fn every_kind_of_count_has_the_results_of_the_driver_without_values() {
     for count in counts {
         let (env, topology, input) = (env(), exact(|b| count(&pages(b))), clicks(0..50));
         assert_eq!(run(&env, &topology, &input).await, on_driver(&topology, &input));
-        assert_eq!(sent(&env, TOPIC), (0, 45));
+        assert_eq!(sent(&env, TOPIC), (0, 50));
     }
 }
 
@@ -202,9 +204,67 @@ async fn no_handler_skips_a_record_that_lacks_a_needed_value() {
     run(&env, &old, &clicks(1..4)).await;
     leave_unread(&env);
     let new = exact(|b| count_by_value(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
-    let forced = app(&env).topology_changes(TopologyChanges::Always);
-    let error = env.run_as(forced, new).await.unwrap_err();
-    assert!(error.to_string().contains("has no value"), "{error}");
+    for changes in [TopologyChanges::Always, TopologyChanges::default()] {
+        let app = app(&env).topology_changes(changes);
+        let error = env.run_as(app, new.clone()).await.unwrap_err();
+        assert!(error.to_string().contains("has no value"), "{error}");
+    }
     let output = run(&env, &old, &Input::new()).await;
     assert_eq!(output["page1"].last().unwrap(), "Some(4)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_placeholder_is_an_ordinary_value_in_other_topics() {
+    let topology = exact(|b| {
+        let input = b.stream(Consumed::topic("in").with(StringSerde, BytesSerde));
+        let grouped = input.group_by(|key: &String, _: &Vec<u8>| key.to_uppercase());
+        let add = |_: &String, value: &Vec<u8>, n| n + value.len() as i64;
+        publish(&grouped.aggregate_with(|| 0_i64, add, "bytes"), String::clone);
+    });
+    let (env, record) = (env(), [("a".to_owned(), OMITTED.to_vec())]);
+    env.cluster.write("in", StringSerde, BytesSerde, record).unwrap();
+    assert_eq!(run(&env, &topology, &Input::new()).await["A"], ["Some(6)"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_count_drops_a_null_that_the_serde_of_its_topic_spells_out() {
+    struct Spelled;
+    impl Serde<Option<String>> for Spelled {
+        fn serialize(&self, value: &Option<String>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+            out.extend(value.as_deref().unwrap_or("<missing>").bytes());
+            Ok(())
+        }
+        fn deserialize(&self, bytes: &[u8]) -> Result<Option<String>, SerdeError> {
+            Ok((bytes != b"<missing>").then(|| String::from_utf8_lossy(bytes).into()))
+        }
+    }
+    let topology = exact(|b| {
+        let pages = (b.stream::<String, String>("in"))
+            .map(|_, click| ("page".to_owned(), Some(click.clone()).filter(|c| c.starts_with('0'))))
+            .repartition_with(Repartitioned::named("pages").with(StringSerde, Spelled))
+            .group_by_key_with(Grouped::new().with(StringSerde, OptionSerde::new(StringSerde)));
+        publish(&pages.count_with("views"), String::clone);
+    });
+    let output = run(&env(), &topology, &clicks(0..20)).await;
+    assert_eq!(output["page"].last().unwrap(), "Some(2)");
+}
+
+/// An instance that finds offsets, but not yet the manifest, cannot tell that the topic is new.
+#[test]
+fn instances_that_start_together_for_the_first_time_accept_the_first_manifest() {
+    let topology = exact(|b| {
+        let digits = b.stream::<i64, i64>("in").group_by(|_, n| n % 7);
+        digits.count_with("n").to_stream().to("out");
+    });
+    let simulator = Simulator::new(StreamsConfig::new("a"), topology)
+        .instances(3)
+        .topic("in", 2)
+        .topic("out", 1)
+        .records("in", I64Serde, I64Serde, (0..40).map(|n| (n, n)))
+        .lasting(seconds(4));
+    for seed in 70..140 {
+        let counts = simulator.run(seed).unwrap().read("out", I64Serde, I64Serde).unwrap();
+        let last = std::collections::BTreeMap::<i64, i64>::from_iter(counts);
+        assert_eq!(last.values().sum::<i64>(), 40, "seed {seed}");
+    }
 }

@@ -10,7 +10,7 @@ use crate::{
     dsl::{
         engine::repeats,
         topology::{
-            changes::{manifest_of, topics_without_values},
+            changes::{manifest_of, omitted_values},
             manifest::{Manifest, compare},
         },
     },
@@ -64,9 +64,10 @@ impl ManifestCheck {
 
     fn conflict(&self, current: &Manifest) -> Option<Error> {
         let b = &self.blueprint;
+        let declared = || manifest_of(&b.topology, &b.config.application_id);
         let own = || Manifest {
-            topics_without_values: topics_without_values(&b.topology).clone(),
-            ..manifest_of(&b.topology, &b.config.application_id)
+            topics_without_values: omitted_values(&b.topology).now.clone(),
+            ..declared()
         };
         let message = if current.generation > b.generation {
             let own = own();
@@ -75,7 +76,7 @@ impl ManifestCheck {
                 "another version has been deployed meanwhile: {}",
                 non_rolling_change(&own, current, &changes)?.what
             )
-        } else if self.writer.is_some() && !(current.agrees_with(&own()) && own().agrees_with(current)) {
+        } else if self.writer.is_some() && !(current.agrees_with(&declared()) && own().agrees_with(current)) {
             "another version has recorded its manifest first".to_owned()
         } else {
             return None;

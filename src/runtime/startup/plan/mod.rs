@@ -33,7 +33,7 @@ use crate::{
     dsl::{
         engine::Topology,
         topology::{
-            changes::feature_sources,
+            changes::{OmittedValues, feature_sources},
             manifest::{Exposure, Manifest},
         },
     },
@@ -78,8 +78,7 @@ pub(super) struct Plan {
     pub(super) assumes_no_other_version: bool,
     /// Whether the stored manifest allows the compact format of offset metadata.
     pub(super) reads_compact_offsets: bool,
-    /// See `Manifest::topics_without_values`.
-    pub(super) topics_without_values: BTreeSet<String>,
+    pub(super) omitted_values: OmittedValues,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     /// See `Manifest::whole_since`.
@@ -110,7 +109,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         assumes_no_other_version: false,
         reads_compact_offsets: false,
-        topics_without_values: BTreeSet::new(),
+        omitted_values: OmittedValues::default(),
         generation: 0,
         whole_since: BTreeMap::new(),
         topics: Vec::new(),
