@@ -152,8 +152,6 @@ pub struct NodeScope<'a> {
     pub(crate) writes_internal_topic: bool,
     /// Whether the node is the sink of a topic that needs no values.
     pub(crate) omits_values: bool,
-    /// Whether the node is the source of a topic whose values an earlier deployment has omitted.
-    pub(crate) may_lack_values: bool,
     /// The repartition topics that are partitioned by the key bytes of the input records.
     pub(crate) by_input_key: &'a [Arc<str>],
     /// The repartition topics, by the name of their source node.

@@ -7,7 +7,6 @@ use crate::{
     operators::{fold::Fold, stream_aggregate::stream_aggregate},
     options::Materialized,
     serde::{I64Serde, SharedSerde},
-    stream::maybe_omitted,
     table::output::{RowsPlan, WindowPlan},
     topology::{BuilderRef, Declared},
     window::Emission,
@@ -22,33 +21,32 @@ pub(super) struct Aggregation<K, V, A> {
     pub(super) prefix: &'static str,
     /// The serde of the result, if the aggregation implies one.
     pub(super) value: Option<SharedSerde<A>>,
-    pub(super) without_values: Option<WithoutValues<K, V, A>>,
+    pub(super) without_values: Option<WithoutValues<K, A>>,
 }
 
 /// Declares the variant of a count whose input may lack values. These are pointers, so that an application compiles only
 /// the variants of its own counts.
-pub(super) enum WithoutValues<K, V, A> {
-    Plain(PlainVariant<K, V, A>),
-    Windowed(WindowedVariant<K, V, A>),
+pub(super) enum WithoutValues<K, A> {
+    Plain(fn(RowsPlan<K, A>, bool) -> Declared),
+    Windowed(WindowedVariant<K, A>),
 }
 
-type PlainVariant<K, V, A> = fn(Option<SharedSerde<V>>, RowsPlan<K, A>, bool) -> Declared;
-type WindowedVariant<K, V, A> = fn(&WindowKind<K, A>, Option<SharedSerde<V>>, WindowPlan<K, A>, Emission) -> Declared;
+type WindowedVariant<K, A> = fn(&WindowKind<K, A>, WindowPlan<K, A>, Emission) -> Declared;
 
 impl<K: 'static, V: 'static> Aggregation<K, V, i64> {
     pub(super) fn count() -> Self {
-        Self::counting(WithoutValues::Plain(|null_check, plan, send_old| {
-            stream_aggregate(Fold::count(), null_check.map(maybe_omitted), plan, send_old)
+        Self::counting(WithoutValues::Plain(|plan, send_old| {
+            stream_aggregate(Fold::<K, Option<V>, _>::count(), None, plan, send_old)
         }))
     }
 
     pub(super) fn windowed_count() -> Self {
-        Self::counting(WithoutValues::Windowed(|window_kind, null_check, plan, emission| {
-            window_kind.operator(null_check.map(maybe_omitted), Fold::count(), plan, emission)
+        Self::counting(WithoutValues::Windowed(|window_kind, plan, emission| {
+            window_kind.operator(None, Fold::<K, Option<V>, _>::count(), plan, emission)
         }))
     }
 
-    fn counting(without_values: WithoutValues<K, V, i64>) -> Self {
+    fn counting(without_values: WithoutValues<K, i64>) -> Self {
         Self {
             fold: Fold::count(),
             prefix: AGGREGATE,

@@ -14,7 +14,7 @@ use crate::{
     },
     options::{Grouped, Materialized},
     serde::SharedSerde,
-    stream::KStream,
+    stream::{KStream, has_no_null},
     table::{KTable, PlannedStore, view::StoredView},
     topology::{Builder, Declared, GraphId},
     window::{EmitStrategy, Windowed},
@@ -492,9 +492,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             .borrow_mut()
             .check_not_always_null(&name, null_check.as_ref());
         let mut variant: Option<Box<dyn Fn() -> Declared>> = None;
-        if let Some(WithoutValues::Plain(make)) = without_values.filter(|_| !self.has_nullable_values()) {
-            let (null_check, plan, send_old) = (null_check.clone(), plan.clone(), send_old.clone());
-            variant = Some(Box::new(move || make(null_check.clone(), plan.clone(), send_old.get())));
+        if let Some(WithoutValues::Plain(make)) = without_values.filter(|_| self.counts_every_value()) {
+            let (plan, send_old) = (plan.clone(), send_old.clone());
+            variant = Some(Box::new(move || make(plan.clone(), send_old.get())));
         }
         let make = move || stream_aggregate(fold.clone(), null_check.clone(), plan.clone(), send_old.get());
         let (parent, node) = self.add_node(&name, (store, Box::new(make)), variant, None);
@@ -530,11 +530,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             .borrow_mut()
             .check_not_always_null(&name, null_check.as_ref().filter(|_| drops_nulls));
         let mut variant = None;
-        let without_values = without_values.filter(|_| !self.has_nullable_values());
+        let without_values = without_values.filter(|_| self.counts_every_value());
         // The stream of late records needs their values.
         if let (Some(WithoutValues::Windowed(make)), None) = (without_values, self.late.get()) {
-            let null_check = null_check.clone();
-            let make = move |kind: &_, plan, emission| make(kind, null_check.clone(), plan, emission);
             variant = Some(table.operator(make).1);
         }
         let store_and_factory = table.operator(move |window_kind, plan, emission| {
@@ -635,9 +633,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub(super) fn value_serde(&self) -> Option<SharedSerde<V>> {
         self.grouped.value.clone().or_else(|| self.stream.value_serde.clone())
     }
-    /// A count then needs the values: the serde of its topic may write a null like any other value.
-    fn has_nullable_values(&self) -> bool {
-        self.null_check().is_some_and(|serde| serde.null().is_some())
+    fn counts_every_value(&self) -> bool {
+        self.null_check().is_none_or(|serde| has_no_null(&*serde))
     }
     /// Returns the serde that identifies null values.
     pub(super) fn null_check(&self) -> Option<SharedSerde<V>> {

@@ -7,7 +7,7 @@ use crate::{
     serde::{BytesSerde, CheckedSerde, OptionSerde, SharedSerde},
     stream::{
         KStream, Partitioner, Relay, Repartitioned, SinkOptions, TimestampExtractor, factory, maybe_omitted,
-        needing_values, sink_factory, source_factory, source_factory_without_key_bytes,
+        needing_values, rejects_placeholder, sink_factory, source_factory, source_factory_without_key_bytes,
     },
     topology::{
         Builder, GraphId, GraphNode, InternalTopic, MergeRepartition, Operator, RepartitionRole, SinkTarget, Step,
@@ -184,7 +184,7 @@ fn write_topic<K: 'static, V: 'static>(
             None => plan.kind,
         };
         let mut factory = reader(key.clone(), value.clone(), plan.forwards_key_bytes);
-        if writer.event_time.exact {
+        if writer.event_time.exact && rejects_placeholder(&*value) {
             let variant = reader(key, maybe_omitted(value), plan.forwards_key_bytes);
             writer.without_values.sources.insert(source.clone(), variant);
             factory = needing_values(factory);

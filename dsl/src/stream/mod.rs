@@ -30,7 +30,7 @@ pub(crate) use crate::engine::factory::factory;
 pub use crate::engine::following::Correction;
 pub use builder::StreamsBuilder;
 pub use low_level::TopologyBuilder;
-pub(crate) use omitted_values::{maybe_omitted, needing_values};
+pub(crate) use omitted_values::{has_no_null, maybe_omitted, needing_values, rejects_placeholder};
 pub use options::{Consumed, Named, Produced, Repartitioned};
 pub(crate) use relay::Relay;
 pub use sink::{Outgoing, Partitioner};

@@ -1,5 +1,6 @@
 //! The placeholder that a record has instead of its value, in a repartition topic that feeds only counts.
 //!
+//! It is used only with serdes that cannot read it, so it is never mistaken for a value, nor a value for it.
 //! `topology/counted_topics.rs` says which topics omit values.
 use std::{rc::Rc, sync::Arc};
 
@@ -10,14 +11,29 @@ use crate::{
         NodeScope, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper, TaskContext, WrappedSource,
         exact::rejection,
     },
-    serde::{Serde, SerdeContext, SerdeError, SharedSerde},
+    serde::{Assurance, Serde, SerdeContext, SerdeError, SharedSerde},
 };
 
-/// This is neither text, JSON, MessagePack nor a number, so an earlier release cannot mistake it for such a value.
+/// This is neither text, JSON nor a number.
 const PLACEHOLDER: &[u8] = b"\xc1count";
 
 const LACKS_VALUE: &str = "the record has no value, because it was written when its topic fed only counts; stop all \
     instances, let the previous version process the topic, and then deploy this one";
+
+/// Other serdes may change headers, define their own nulls, or panic at bytes that they have not written.
+fn is_built_in<V>(serde: &dyn Serde<V>) -> bool {
+    serde.is_json() || serde.assurance() >= Assurance::Float
+}
+
+/// Returns whether a topic with this serde can have placeholders.
+pub(crate) fn rejects_placeholder<V>(serde: &dyn Serde<V>) -> bool {
+    is_built_in(serde) && (serde.is_json() || serde.deserialize(PLACEHOLDER).is_err())
+}
+
+/// Returns whether a count with this serde counts every value. Otherwise it needs the values, to drop the nulls.
+pub(crate) fn has_no_null<V>(serde: &dyn Serde<V>) -> bool {
+    is_built_in(serde) && serde.null().is_none()
+}
 
 /// Returns what is sent instead of a value.
 pub(super) fn omit(value: &[u8]) -> &[u8] {
@@ -57,9 +73,6 @@ impl<V> Serde<Option<V>> for MaybeOmitted<V> {
         }
         self.0.deserialize_at(bytes, context, value.get_or_insert_default())
     }
-    fn is_null(&self, value: &Option<V>) -> bool {
-        value.as_ref().is_some_and(|value| self.0.is_null(value))
-    }
     fn null(&self) -> Option<Option<V>> {
         self.0.null().map(Some)
     }
@@ -82,14 +95,11 @@ impl SourceWrapper for NeedsValues {
     }
 }
 
-/// Makes the source of a topic that has omitted values stop at a placeholder, whatever its serde and its handler. Start-up
-/// prevents that, unless its verdict is overridden. In any other topic, the same bytes are a value.
+/// Makes a source stop at a placeholder, whatever its handler. Start-up prevents that, unless the manifest
+/// is lost or its verdict is overridden.
 pub(crate) fn needing_values(source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
     Arc::new(move |scope: &mut NodeScope<'_>| {
         let (name, source) = (scope.name().clone(), source.instantiate(scope)?);
-        if !scope.may_lack_values {
-            return Ok(source);
-        }
         let checked: Rc<dyn SourcePort> = Rc::new(WrappedSource(NeedsValues { name, source }));
         Ok(checked)
     })

@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind, topic_readers, with_upstream},
+    node::{NodeKind, topic_readers, with_upstream},
     source_errors::inherited_errors,
 };
 use crate::engine::{Handlers, NodeFactory, SourceErrors, SourceFactory};
@@ -70,34 +70,20 @@ impl Topology {
     /// both get the value of a failed record, and after a downgrade, a handler would skip each record without one.
     pub(super) fn omits_values(&self, topic: &TopicRef, application_id: &str, handlers: &Handlers) -> bool {
         let has_own_errors = |reader| inherited_errors(&self.inner, reader).is_some_and(SourceErrors::is_set);
-        self.omitted_values.now.contains(&topic.full_name(application_id))
+        self.topics_without_values.contains(&topic.full_name(application_id))
             && handlers.deserialization.always_fails()
             && handlers.dead_letter_topic.is_none()
             && !handlers.keep_source_bytes
             && !topic_readers(&self.inner.nodes, topic).any(has_own_errors)
     }
-
-    pub(super) fn may_lack_values(&self, source: &Node, application_id: &str) -> bool {
-        let earlier = &self.omitted_values.earlier;
-        (source.source_topics().iter()).any(|topic| earlier.contains(&topic.full_name(application_id)))
-    }
 }
 
-/// The full names of the topics that lack values, according to the stored manifest.
-#[derive(Clone, Debug, Default)]
-pub struct OmittedValues {
-    /// The writers of these topics may omit values.
-    pub now: BTreeSet<String>,
-    /// The writers of these topics have done so in an earlier deployment.
-    pub earlier: BTreeSet<String>,
-}
-
-/// Applies what start-up has found in the manifest.
-pub fn omit_values(topology: &mut Topology, topics: OmittedValues) {
-    topology.omitted_values = topics;
+/// Lets the writers of these topics omit values. The stored manifest must list them.
+pub fn omit_values(topology: &mut Topology, topics: BTreeSet<String>) {
+    topology.topics_without_values = topics;
 }
 
 /// Returns the argument of [`omit_values`].
-pub fn omitted_values(topology: &Topology) -> &OmittedValues {
-    &topology.omitted_values
+pub fn topics_without_values(topology: &Topology) -> &BTreeSet<String> {
+    &topology.topics_without_values
 }

@@ -3,7 +3,12 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
-use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice::from_ref,
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     history::WarmStart,
@@ -16,7 +21,7 @@ use crate::{
         codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
     },
     dsl::topology::{
-        changes::{OmittedValues, manifest_of},
+        changes::manifest_of,
         manifest::{Exposure, Manifest},
     },
     error::{Error, ErrorKind},
@@ -41,7 +46,7 @@ pub(super) struct Recorded {
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     pub(super) reads_compact_offsets: bool,
-    pub(super) omitted_values: OmittedValues,
+    pub(super) topics_without_values: BTreeSet<String>,
     pub(super) whole_since: BTreeMap<String, i64>,
     /// The harmful settings that the internal topics still have.
     pub(super) unrepaired: Vec<Exposure>,
@@ -59,7 +64,7 @@ pub(super) async fn apply(
         pending: None,
         generation: plan.generation,
         reads_compact_offsets: plan.reads_compact_offsets,
-        omitted_values: plan.omitted_values.clone(),
+        topics_without_values: plan.topics_without_values.clone(),
         whole_since: plan.whole_since.clone(),
         unrepaired: Vec::new(),
     };
@@ -234,7 +239,7 @@ async fn record_manifest(
         };
         require(first.agrees_with(&declared), &config.application_id)?;
         (recorded.generation, recorded.reads_compact_offsets) = (first.generation, first.reads_compact_offsets);
-        recorded.omitted_values.now = first.topics_without_values.clone();
+        recorded.topics_without_values = first.topics_without_values.clone();
         recorded.whole_since.extend(first.whole_since.clone());
     }
     Ok(())

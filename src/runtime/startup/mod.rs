@@ -107,7 +107,7 @@ impl Startup {
             let mut session = Session::new(timer, &*cluster, admin, &config)?;
             session.retry(async |session| version.apply(session).await).await?;
         }
-        omit_values(&mut plan.topology, recorded.omitted_values);
+        omit_values(&mut plan.topology, recorded.topics_without_values);
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             completeness: Arc::new(self.completeness(timer, &plan, recorded.unrepaired, version.as_ref())),

@@ -119,11 +119,17 @@ async fn values_are_sent_if_an_operator_a_handler_or_kafka_streams_may_read_them
         drop(windows.count());
     });
     let skipping = exact(|b| count(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
+    let bytes = exact(|b| {
+        let clicks = b.stream(Consumed::topic("in").with(StringSerde, BytesSerde));
+        let pages = clicks.select_key(|user: &String, _: &Vec<u8>| user.to_uppercase());
+        drop(pages.group_by_key_with(Grouped::named("pages")).count());
+    });
     let compatible = crate::support::site::topology(|b| count(&pages(b)));
     let cases = [
         (shared, TOPIC),
         (late, TOPIC),
         (skipping, TOPIC),
+        (bytes, TOPIC),
         (compatible, "shop-pages-repartition"),
     ];
     for (topology, topic) in cases {
@@ -160,7 +166,7 @@ async fn a_topic_that_an_earlier_release_has_recorded_keeps_its_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_a_deployment_adds_has_no_values() {
+async fn a_topic_that_a_deployment_adds_has_no_values_from_the_next_start() {
     let env = env();
     let copy = |b: &StreamsBuilder| drop(b.table_with::<String, String>("other", Materialized::named("other")));
     env.cluster.create_topics(&["other"], 2).unwrap();
@@ -170,8 +176,9 @@ async fn a_topic_that_a_deployment_adds_has_no_values() {
         count(&pages(b));
     });
     run(&env, &topology, &clicks(1..10)).await;
+    let (whole, omitted) = sent(&env, TOPIC);
     run(&env, &topology, &clicks(11..20)).await;
-    assert_eq!(sent(&env, TOPIC), (0, 18));
+    assert_eq!(sent(&env, TOPIC), (whole, omitted + 9));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -187,7 +194,7 @@ async fn an_operator_that_needs_values_starts_only_after_the_records_without_the
 
     leave_unread(&env);
     let error = env.run_as(app(&env), new.clone()).await.unwrap_err();
-    assert_error(&error, ErrorKind::TopologyChanged, "have no values");
+    assert_error(&error, ErrorKind::TopologyChanged, "may have no values");
     run(&env, &old, &Input::new()).await;
     let output = run(&env, &new, &clicks(4..7)).await;
     assert_eq!(output["page1"].last().unwrap(), "Some(7)");
@@ -204,6 +211,7 @@ async fn no_handler_skips_a_record_that_lacks_a_needed_value() {
     run(&env, &old, &clicks(1..4)).await;
     leave_unread(&env);
     let new = exact(|b| count_by_value(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
+    // The second start finds a manifest that no longer lists the topic, as after the loss of the manifest.
     for changes in [TopologyChanges::Always, TopologyChanges::default()] {
         let app = app(&env).topology_changes(changes);
         let error = env.run_as(app, new.clone()).await.unwrap_err();
@@ -267,4 +275,29 @@ fn instances_that_start_together_for_the_first_time_accept_the_first_manifest() 
         let last = std::collections::BTreeMap::<i64, i64>::from_iter(counts);
         assert_eq!(last.values().sum::<i64>(), 40, "seed {seed}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_count_drops_the_values_that_its_own_serde_calls_null() {
+    struct NullUnlessZero;
+    impl Serde<String> for NullUnlessZero {
+        fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+            StringSerde.serialize(value, out)
+        }
+        fn deserialize(&self, bytes: &[u8]) -> Result<String, SerdeError> {
+            StringSerde.deserialize(bytes)
+        }
+        fn is_null(&self, value: &String) -> bool {
+            !value.starts_with('0')
+        }
+    }
+    let topology = exact(|b| {
+        let pages = (b.stream::<String, String>("in"))
+            .select_key(|_, _| "page".to_owned())
+            .repartition_with(Repartitioned::named("pages"))
+            .group_by_key_with(Grouped::new().with(StringSerde, NullUnlessZero));
+        publish(&pages.count_with("views"), String::clone);
+    });
+    let output = run(&env(), &topology, &clicks(0..20)).await;
+    assert_eq!(output["page"].last().unwrap(), "Some(2)");
 }

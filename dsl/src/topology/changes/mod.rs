@@ -10,7 +10,7 @@ pub mod manifest;
 mod returning;
 
 pub use super::{
-    counted_topics::{OmittedValues, omit_values, omitted_values},
+    counted_topics::{omit_values, topics_without_values},
     keys::EmbeddedKey,
 };
 pub use added_features::mark_added_features;

@@ -10,7 +10,7 @@ use crate::{
     dsl::{
         engine::repeats,
         topology::{
-            changes::{manifest_of, omitted_values},
+            changes::{manifest_of, topics_without_values},
             manifest::{Manifest, compare},
         },
     },
@@ -66,7 +66,7 @@ impl ManifestCheck {
         let b = &self.blueprint;
         let declared = || manifest_of(&b.topology, &b.config.application_id);
         let own = || Manifest {
-            topics_without_values: omitted_values(&b.topology).now.clone(),
+            topics_without_values: topics_without_values(&b.topology).clone(),
             ..declared()
         };
         let message = if current.generation > b.generation {

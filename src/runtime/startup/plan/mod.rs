@@ -33,7 +33,7 @@ use crate::{
     dsl::{
         engine::Topology,
         topology::{
-            changes::{OmittedValues, feature_sources},
+            changes::feature_sources,
             manifest::{Exposure, Manifest},
         },
     },
@@ -78,7 +78,8 @@ pub(super) struct Plan {
     pub(super) assumes_no_other_version: bool,
     /// Whether the stored manifest allows the compact format of offset metadata.
     pub(super) reads_compact_offsets: bool,
-    pub(super) omitted_values: OmittedValues,
+    /// See `Manifest::topics_without_values`.
+    pub(super) topics_without_values: BTreeSet<String>,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     /// See `Manifest::whole_since`.
@@ -109,7 +110,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         assumes_no_other_version: false,
         reads_compact_offsets: false,
-        omitted_values: OmittedValues::default(),
+        topics_without_values: BTreeSet::new(),
         generation: 0,
         whole_since: BTreeMap::new(),
         topics: Vec::new(),

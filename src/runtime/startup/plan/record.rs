@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Action, Plan, review::Review, risks::input_offset_sum};
 use crate::{
-    dsl::topology::{
-        changes::OmittedValues,
-        manifest::{self, Retired},
-    },
+    dsl::topology::manifest::{self, Retired},
     error::ErrorKind,
     runtime::{
         io::manifests::{StoredManifest, UnrecordedManifest},
@@ -20,10 +17,7 @@ use crate::{
 pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
     (plan.generation, plan.reads_compact_offsets) = (old.generation, old.reads_compact_offsets);
-    plan.omitted_values = OmittedValues {
-        now: &old.topics_without_values & &new.topics_without_values,
-        earlier: &old.topics_that_lacked_values | &(&old.topics_without_values - &new.topics_without_values),
-    };
+    plan.topics_without_values = &old.topics_without_values & &new.topics_without_values;
     let found = facts.whole_since.clone().ok_or(Unknown::WholeSince)?;
     plan.whole_since = found.times;
     plan.warnings.extend(found.losses);
@@ -54,12 +48,8 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     manifest.generation = old.generation.saturating_add(1);
     (manifest.whole_since, manifest.exposures) = (plan.whole_since.clone(), plan.exposures.clone());
     manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
-    manifest.topics_without_values = &plan.omitted_values.now | &added_counted_topics(review)?;
-    // Without a stored manifest, instances of one version can arrive at different lists. The first written one decides.
-    if review.has_manifest() {
-        plan.omitted_values.now = manifest.topics_without_values.clone();
-    }
-    manifest.topics_that_lacked_values = plan.omitted_values.earlier.clone();
+    // The instance omits the values of an added topic only once it has read that list from the stored manifest.
+    manifest.topics_without_values = &plan.topics_without_values | &added_counted_topics(review)?;
     for (name, store) in old.stores.clone() {
         if store.changelog.is_some() && !new.stores.contains_key(&name) {
             let offsets = input_offset_sum(facts, &store)?;

@@ -146,7 +146,7 @@ fn needed_values<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item
         what: format!("the topic {topic} fed only counts, and now needs values"),
         verdict: rejected(
             Risk::UnreadRecords,
-            "its unprocessed records have no values",
+            "its unprocessed records may have no values, and the first such record would stop the application",
             "stop the input and let the previous version process them",
         ),
     })

@@ -41,9 +41,6 @@ pub struct Manifest {
     /// The repartition topics that feed only counts. A stored manifest lists those whose records may lack values.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub topics_without_values: BTreeSet<String>,
-    /// The topics that an earlier generation has listed in `topics_without_values`, and this one does not.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub topics_that_lacked_values: BTreeSet<String>,
     /// Whether the topology has `EventTime::ordered`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
