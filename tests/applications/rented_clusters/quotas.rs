@@ -28,7 +28,7 @@ mod extended {
         let (site, gate) = (Site::new(FREE, &["in", "out"]), Gate::default());
         let app = site.up(site.app("v1"), gated_totals(&gate)).await.unwrap();
         let closed = gate.catch(|| site.write("in", &[("a", 1, ago(0))])).await;
-        let (caught_up, ()) = futures::join!(app.until_caught_up(seconds(4)), delay(&site.throttling, closed, 3));
+        let (caught_up, ()) = tokio::join!(app.until_caught_up(seconds(4)), delay(&site.throttling, closed, 3));
         caught_up.unwrap();
     }
 
@@ -42,7 +42,7 @@ mod extended {
         let follower = site.app("v2").journal(days(35)).follow("v1");
         let new = site.up(follower, totals()).await.unwrap();
         let closed = gate.catch(|| site.write("in", &[("a", 1, ago(0))])).await;
-        futures::join!(site.promote("v2"), delay(&throttling, closed, 6))
+        tokio::join!(site.promote("v2"), delay(&throttling, closed, 6))
             .0
             .unwrap();
         stop(new).await.unwrap();

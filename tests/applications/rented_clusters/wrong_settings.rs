@@ -125,10 +125,7 @@ async fn sum_after_a_deployment(
 async fn a_deployment_that_needs_a_longer_retention_restores_what_the_old_one_kept() {
     let longer_grace = sum_after_a_deployment(FIXED, None, hourly_sums(hours(48), None));
     let own_setting = sum_after_a_deployment(FREE, None, hourly_sums(hours(6), Some("2592000000")));
-    assert_eq!(
-        futures::join!(longer_grace, own_setting),
-        (Ok(Some(101)), Ok(Some(101)))
-    );
+    assert_eq!(tokio::join!(longer_grace, own_setting), (Ok(Some(101)), Ok(Some(101))));
 }
 
 #[tokio::test]
@@ -140,7 +137,7 @@ async fn a_deployment_does_not_hide_a_retention_that_was_too_short() {
 #[tokio::test]
 async fn without_the_acl_for_settings_a_restore_of_windows_is_refused_only_if_one_is_missing() {
     let sum = |retention_ms| sum_after_a_deployment(BLIND, retention_ms, hourly_sums(hours(6), None));
-    let (whole, expired) = futures::join!(sum(None), sum(Some("3600000")));
+    let (whole, expired) = tokio::join!(sum(None), sum(Some("3600000")));
     assert_eq!(whole, Ok(Some(101)));
     assert_refused(expired, "retention.ms");
 }
@@ -190,7 +187,7 @@ async fn sum_under_a_size_limit(age: i64, limit: &str, deleted: usize) -> Result
 
 #[tokio::test]
 async fn a_size_limit_refuses_a_restore_unless_it_cannot_have_deleted_a_window() {
-    let (large_records, backlog, expired, never_full) = futures::join!(
+    let (large_records, backlog, expired, never_full) = tokio::join!(
         sum_under_a_size_limit(HOUR, "900000", 3),
         sum_under_a_size_limit(10 * DAY, "10", 3),
         sum_under_a_size_limit(10 * DAY, "10", 1),
