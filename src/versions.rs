@@ -19,7 +19,8 @@ pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
 /// Makes a follower the live version. The version that was live then follows it, so a rollback is another promotion.
 ///
 /// The follower may lag by at most 5 s plus `max_delay`. Both versions pause, agree on a time, and process all input
-/// and due work up to it. The pause lasts a few commits, up to `max_delay`, and the time to write these differences:
+/// and due work up to it. The pause lasts a few commits, up to `max_delay` or twice the bound of a quiet sorted source,
+/// and the time to write these differences:
 ///
 /// - Stored replies are copied to the new version where its own differ. The retry of a request that a correction has
 ///   dropped counts as a new request.
@@ -122,6 +123,7 @@ fn block_on<T>(cluster: &dyn Cluster, code: impl AsyncFnOnce(&Timer) -> Result<T
 #[doc(hidden)]
 pub mod internal {
     use super::{Clock, Cluster, Promotion, Result, block_on};
+    pub use crate::assignor::Instructions;
     use crate::runtime::versions::command;
     pub use crate::task::{
         next_due_time,

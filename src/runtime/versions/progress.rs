@@ -42,8 +42,8 @@ impl InputProgress {
         self.processed().max(self.log.start)..self.log.end
     }
 
-    /// A sorted source has journaled the records that it still holds.
-    fn read(&self) -> i64 {
+    /// Includes the records that wait for their turn. A sorted source has journaled those.
+    pub(super) fn read(&self) -> i64 {
         read_below(self.committed.offset, &self.committed.metadata)
     }
 }
@@ -133,6 +133,14 @@ impl Progress {
 
     pub(super) fn clocks(&self) -> impl Iterator<Item = i64> {
         self.inputs.values().map(|input| input.marks.clock_ms)
+    }
+
+    /// Returns a sorted source partition that this version reads directly, and whose clock is before `clock`.
+    pub(super) fn sorting_before(&self, log: &Log<'_>, clock: i64) -> Option<&TopicPartition> {
+        let sorted = self.program(log).sorted_sources;
+        let mut inputs = (self.inputs.iter()).filter(|(partition, _)| sorted.contains(&*partition.topic));
+        let found = inputs.find(|(_, input)| !input.marks.follows() && input.marks.clock_ms < clock);
+        found.map(|(partition, _)| partition)
     }
 
     pub(super) fn finished_until(&self) -> Option<i64> {

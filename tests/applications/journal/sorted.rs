@@ -80,3 +80,79 @@ async fn a_journal_must_keep_the_records_that_wait() {
     assert_says(&followed, "give v1 a journal of at least 7202s");
     let _follower = site.start(site.second(), gaps(hour_s)).await;
 }
+
+mod extended {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Longer than a promotion may be without progress.
+    const BOUND: Duration = Duration::from_secs(10);
+
+    /// Multiplies each payment by the rate of its card, after a repartition.
+    fn converted() -> Topology {
+        exact(|builder| {
+            let rates = builder.table(Consumed::<String, i64>::from("labels").sort_within(BOUND));
+            let payments = builder.stream(Consumed::<String, i64>::from("payments").sort_within(BOUND));
+            let by_card = payments.select_key(|card, _| card.to_lowercase());
+            by_card.join(&rates, |cents, rate| cents * rate).to("decisions");
+        })
+    }
+
+    #[tokio::test]
+    async fn records_that_wait_for_a_quiet_table_are_no_lag() {
+        let (site, paid) = (Site::new(2), std::cell::Cell::new(0));
+        site.write("labels", CARDS.map(|card| (card, 2, ago(HOUR))));
+        let traffic = async {
+            loop {
+                site.write("payments", CARDS.map(|card| (card, paid.get(), now_ms())));
+                paid.update(|count| count + 1);
+                tokio::time::sleep(millis(50)).await;
+            }
+        };
+        let deployments = async {
+            let old = site.start(site.first(), converted()).await;
+            let new = site.start(site.second(), converted()).await;
+            site.until("there are results", || !site.read("decisions").is_empty())
+                .await;
+            // The table's clock now stands until it has been idle for the bound.
+            site.write("labels", CARDS.map(|card| (card, 2, now_ms())));
+            tokio::time::sleep(seconds(1)).await;
+            site.promote("v2").await;
+            (old, new)
+        };
+        let (_old, new) = tokio::select! {
+            () = traffic => unreachable!(),
+            apps = deployments => apps,
+        };
+        new.finish(TIMEOUT).await.unwrap();
+        for card in CARDS {
+            assert_eq!(
+                site.values("decisions", card),
+                Vec::from_iter((0..paid.get()).map(|n| 2 * n))
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_promotion_waits_for_a_partition_that_has_just_gone_quiet_until_its_timeout() {
+        let (site, first) = (Site::new(2), ago(DAY));
+        let _old = site.up(site.first(), gaps(25)).await;
+        let new = site.up(site.second(), gaps(25)).await;
+        // One partition passes the bound, and the other keeps its records until it has been idle for that long.
+        site.write("payments", CARDS.map(|card| (card, 0, first)));
+        site.write("payments", [1_000, 30_000].map(|time| ("a", time, first + time)));
+        site.until("there are results", || site.values("decisions", "a").len() == 2)
+            .await;
+        let cluster = site.cluster.clone();
+        let hurried = tokio::task::spawn_blocking(move || Promotion::of("v2").timeout(seconds(9)).run(&cluster));
+        assert_says(
+            &hurried.await.unwrap().unwrap_err().to_string(),
+            "with a longer timeout",
+        );
+        site.promote("v2").await;
+        new.finish(TIMEOUT).await.unwrap();
+        assert_eq!(site.values("decisions", "a"), [0, 1_000, 29_000]);
+        assert_eq!(site.read("decisions").len(), CARDS.len() + 2);
+    }
+}

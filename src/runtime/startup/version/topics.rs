@@ -79,6 +79,12 @@ pub(super) fn describe(
         obstacle: topology.follower_obstacle(),
         expiring_tables,
         skipped_tables,
+        sorted_sources: topology
+            .order_plan()
+            .sort_bounds
+            .keys()
+            .map(ToString::to_string)
+            .collect(),
         paths: Some(topology.paths()),
     })
 }
