@@ -7,7 +7,8 @@ use std::{
 
 use millstream::cluster::{
     Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, Throttling, TopicPartition,
-    TopologyDescription, codes::UNSUPPORTED_VERSION,
+    TopologyDescription,
+    codes::{UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
 };
 use millstream::versions::internal::VersionMarks;
 
@@ -71,13 +72,19 @@ impl ClusterAdmin {
         Ok(bounds?)
     }
 
-    /// Returns every committed offset of a group.
+    /// Returns every committed offset of a group. Waits for an open transaction only if the group has no members, because
+    /// with many members one is always open.
     pub(crate) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
         let start = self.throttling.stopwatch();
         loop {
             match self.groups.committed(group, REQUEST_TIMEOUT) {
-                // An open transaction has a pending offset. A running application commits it within milliseconds.
                 Err(error) if error.class == ErrorClass::Retry && start.elapsed() < REQUEST_TIMEOUT => {
+                    let is_running = |group: GroupMembers| !group.members.is_empty();
+                    if error.code == UNSTABLE_OFFSET_COMMIT
+                        && self.groups.members(group, REQUEST_TIMEOUT)?.is_some_and(is_running)
+                    {
+                        return Ok(self.groups.last_committed(group, REQUEST_TIMEOUT)?);
+                    }
                     thread::sleep(RETRY_BACKOFF)
                 }
                 committed => return Ok(committed?),

@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 
 use millstream::cluster::{Cluster, GroupKind, GroupMember, SubtopologyDescription, TaskId};
+use millstream::versions::internal::Instructions;
 use serde_json::{Value, json};
 
 use crate::{
@@ -34,7 +35,14 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Termi
 }
 
 fn fetch(cluster: &dyn Cluster, admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
-    let application = admin.existing_application(name)?;
+    let mut application = admin.existing_application(name)?;
+    for member in application.members.iter_mut().flat_map(|group| &mut group.members) {
+        // In a classic group, only the assignment names the tasks.
+        if let Ok(Instructions { active, standby, .. }) = Instructions::decode(&member.assignment) {
+            let ids = |tasks: Vec<_>| tasks.into_iter().map(|(id, _)| id).collect();
+            (member.tasks.active, member.tasks.standby) = (ids(active), ids(standby));
+        }
+    }
     require_inputs(cluster, admin, name, &application)?;
     let mut roles: BTreeMap<String, &'static str> = BTreeMap::new();
     for topic in application.inputs() {

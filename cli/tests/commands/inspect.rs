@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, APP, cluster, count, fail, run_word_count, start, succeed, write};
+use crate::support::{self, APP, cluster, count, fail, faulty::Faulty, run_word_count, start, succeed, write};
 use clap::Parser;
 use millstream::prelude::*;
 use millstream_cli::{Arguments, Command, Exit, Terminal, run, run_arguments};
@@ -52,8 +52,28 @@ async fn describe_lists_members_of_classic_group() {
     app.until_caught_up(support::TIMEOUT).await.unwrap();
     let found = json(&cluster, &["describe", APP]);
     assert_eq!(found["group"], "classic group");
-    assert!(!found["members"].as_array().unwrap().is_empty(), "{found}");
+    let members = found["members"].as_array().unwrap().iter();
+    let tasks: usize = members.map(|member| member["tasks"].as_array().unwrap().len()).sum();
+    assert_eq!(tasks, 6, "{found}");
     assert_eq!(fail(&cluster, &["reset", APP, "--yes"]).exit, Exit::Refused);
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_that_always_has_an_open_transaction_is_described() {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    write(&cluster, &["a b"]);
+    let app = start(&cluster, dir.path()).await;
+    app.until_caught_up(support::TIMEOUT).await.unwrap();
+    let busy = Faulty {
+        cluster: cluster.clone(),
+        remaining_successes: Default::default(),
+        takes_effect: false,
+        is_committing: true,
+    };
+    for command in ["describe", "lag"] {
+        assert_eq!(succeed(&busy, &[command, APP]), succeed(&cluster, &[command, APP]));
+    }
     app.close(CloseOptions::default()).await.unwrap();
 }
 

@@ -90,6 +90,7 @@ async fn rerun_completes_a_reset_interrupted_at_any_step() {
                 cluster: cluster.clone(),
                 remaining_successes: Arc::new(AtomicI64::new(changes)),
                 takes_effect,
+                is_committing: false,
             };
             // With `latest`, a reset that lost track of the input topics would start at other offsets.
             let reset = ["reset", APP, "--yes", "--from", "latest", "--state-dir", state];

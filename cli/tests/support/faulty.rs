@@ -10,7 +10,7 @@ use std::{
 use millstream::cluster::{
     Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, GroupDescription,
     GroupMembers, Isolation, OffsetToCommit, Producer, ProducerConfig, Result, TopicInfo, TopicPartition, Waker,
-    memory::MemoryCluster,
+    codes::UNSTABLE_OFFSET_COMMIT, memory::MemoryCluster,
 };
 
 /// Lets the first `remaining_successes` offset commits and group or topic deletions succeed, and fails all later ones.
@@ -20,6 +20,8 @@ pub struct Faulty {
     pub remaining_successes: Arc<AtomicI64>,
     /// Whether the failing request takes effect and only its response is lost.
     pub takes_effect: bool,
+    /// Whether an open transaction always has a pending offset.
+    pub is_committing: bool,
 }
 
 impl Faulty {
@@ -64,7 +66,13 @@ impl GroupAdmin for FaultyClient<dyn GroupAdmin> {
         self.1.members(group, timeout)
     }
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
-        self.1.committed(group, timeout)
+        match self.0.is_committing {
+            true => Err(ClusterError::new(ErrorClass::Retry, UNSTABLE_OFFSET_COMMIT, "unstable")),
+            false => self.1.committed(group, timeout),
+        }
+    }
+    fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
+        self.1.last_committed(group, timeout)
     }
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()> {
         let Self(faulty, admin) = self;

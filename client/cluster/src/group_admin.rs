@@ -67,6 +67,11 @@ pub trait GroupAdmin: Send {
     }
     /// Returns all committed offsets of a group. Fails with `Retry` while an open transaction has a pending offset.
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
+    /// Like [`committed`](Self::committed), but ignores open transactions. The default implementation does not.
+    #[doc(hidden)]
+    fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
+        self.committed(group, timeout)
+    }
     /// Commits offsets, and creates the group if necessary. Fails with `Migrated` if it has members.
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
     /// Sets the given group configs, named as on the broker, and keeps the others. The default implementation fails.

@@ -29,6 +29,10 @@ impl GroupAdmin for MemoryAdmin {
         self.request(|broker| broker.groups.all_committed(group))
     }
 
+    fn last_committed(&mut self, group: &str, _timeout: Duration) -> Result<Vec<OffsetToCommit>> {
+        self.request(|broker| Ok(broker.groups.committed(group)))
+    }
+
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], _timeout: Duration) -> Result<()> {
         self.request(|broker| broker.commit_offsets(&GroupIdentity::non_member(group), offsets))
     }

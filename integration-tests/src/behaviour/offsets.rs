@@ -131,6 +131,7 @@ pub fn stable_offset_fetch_ignores_open_transactions(cluster: &dyn Cluster, name
         partitions: vec![source.clone()],
         require_stable: true,
     };
+    let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin client")?;
     for round in 1..=20 {
         member.beat()?;
         producer.begin_transaction()?;
@@ -151,6 +152,10 @@ pub fn stable_offset_fetch_ignores_open_transactions(cluster: &dyn Cluster, name
             settled,
             [(0, round, String::new())],
             "a stable read right after the commit sees it"
+        );
+        assert_eq!(
+            groups.last_committed(&identity.group_id, LIMIT)?,
+            [offset(&source, round, "")]
         );
     }
     Ok(())

@@ -159,9 +159,16 @@ pub(crate) async fn committed(
     }
 }
 
-async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCommit>> {
+async fn all_committed(pool: &mut Pool, group_id: &str, require_stable: bool) -> Result<Vec<OffsetToCommit>> {
     let address = find_coordinator(pool, group_id).await?;
-    let offsets = committed(pool.connection_to(&address).await?, group_id, None, None, true).await;
+    let offsets = committed(
+        pool.connection_to(&address).await?,
+        group_id,
+        None,
+        None,
+        require_stable,
+    )
+    .await;
     offsets.inspect_err(|_| pool.close_connection(&address))
 }
 
@@ -210,7 +217,13 @@ impl GroupAdmin for WireAdmin {
 
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
         self.run(timeout, group.to_owned(), |pool, group| {
-            all_committed(pool, group).boxed()
+            all_committed(pool, group, true).boxed()
+        })
+    }
+
+    fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
+        self.run(timeout, group.to_owned(), |pool, group| {
+            all_committed(pool, group, false).boxed()
         })
     }
 
