@@ -1,5 +1,5 @@
 //! The `write` command: sends the rows of a file to a topic.
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use millstream::{
@@ -7,8 +7,12 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError},
 };
-use millstream_files::{FileInput, flags::FileFlags};
+use millstream_files::{
+    FileInput,
+    flags::{FileFlags, key_warnings},
+};
 use serde_json::{Value, json};
+use tracing::{Dispatch, dispatcher};
 
 use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
@@ -47,6 +51,13 @@ pub(crate) struct Write {
     flags: FileFlags,
 }
 
+/// The file is read twice, and its warnings are logged the first time.
+#[derive(Clone, Copy)]
+enum Pass {
+    Check,
+    Send,
+}
+
 impl Write {
     pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Outcome {
         let (topics, mut admin) = ([self.topic.clone()], ClusterAdmin::open(cluster)?.topics);
@@ -70,13 +81,19 @@ impl Write {
         // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
         // duplicates.
         let (mut rows, mut expired, mut without_key) = (0_u64, 0_u64, 0_u64);
-        self.for_each_row(now, |key, _, time| {
+        let (has_keyed_lines, mut suspect_forms) = (self.has_keyed_lines(), BTreeSet::new());
+        self.for_each_row(now, Pass::Check, |key, _, time| {
+            // `FileInput` warns of the keys of other files.
+            suspect_forms.extend(key.iter().filter(|_| has_keyed_lines).flat_map(|key| key_warnings(key)));
             rows += 1;
             without_key += u64::from(key.is_none());
             expired += u64::from(time < retention_cutoff);
             Ok(())
         })
         .map_err(|failure| failure.during("nothing was written"))?;
+        for warning in suspect_forms {
+            terminal.line(&format!("warning: {warning}"))?;
+        }
         if expired > 0 {
             terminal.line(&format!(
                 "warning: {expired} of {rows} records are older than {}, so the topic's retention may delete them at \
@@ -85,9 +102,9 @@ impl Write {
             ))?;
         }
         if without_key > 0 {
-            let advice = match self.key.is_some() || self.key_delimiter().is_some() {
+            let advice = match self.key.is_some() || has_keyed_lines {
                 true => "",
-                false => "; name its column with --key",
+                false => "; name its column with --key, or pass -K: if the lines are key:value",
             };
             terminal.line(&format!(
                 "warning: {without_key} of {rows} records have no key, which tables, joins and aggregations by key \
@@ -106,7 +123,7 @@ impl Write {
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
         let mut writer = writer.map_err(|error| Failure::of_client(&error))?;
         let bar = terminal.progress("writing", rows);
-        self.for_each_row(now, |key, value, time| {
+        self.for_each_row(now, Pass::Send, |key, value, time| {
             bar.inc(1);
             writer.send_at(key, value, time).map_err(failed)
         })?;
@@ -125,21 +142,30 @@ impl Write {
         input
     }
 
-    /// Returns the delimiter if the file has the lines of kcat. Those have no columns that a flag could name.
-    fn key_delimiter(&self) -> Option<&str> {
+    /// Returns whether the file has the lines of kcat. Those have no columns that a flag could name.
+    fn has_keyed_lines(&self) -> bool {
         let names_columns = self.key.is_some() || self.time.is_some() || !self.text.is_empty();
-        let detect = || (!names_columns && keyed_lines::starts_with_keyed_json(&self.file)).then_some(":");
-        self.key_delimiter.as_deref().or_else(detect)
+        self.key_delimiter.is_some() || (!names_columns && keyed_lines::starts_with_keyed_json(&self.file))
     }
 
-    fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, String, i64) -> Outcome) -> Outcome {
-        if let Some(delimiter) = self.key_delimiter() {
+    fn for_each_row(
+        &self,
+        now: i64,
+        pass: Pass,
+        mut on_row: impl FnMut(Option<String>, String, i64) -> Outcome,
+    ) -> Outcome {
+        if self.has_keyed_lines() {
+            let delimiter = self.key_delimiter.as_deref();
             return keyed_lines::for_each_record(&self.file, delimiter, |key, value| on_row(key, value, now));
         }
         let mut input = self.input(now);
         let invalid = |message: String| Failure::new(Exit::Usage, escape(&with_flags(&message)));
         loop {
-            match input.next_row() {
+            let row = match pass {
+                Pass::Check => input.next_row(),
+                Pass::Send => dispatcher::with_default(&Dispatch::none(), || input.next_row()),
+            };
+            match row {
                 Ok(Some(row)) if row.timestamp < 0 => {
                     return Err(invalid(format!(
                         "{}: Kafka accepts no time before 1970",

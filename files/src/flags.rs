@@ -3,12 +3,22 @@ use std::{io::BufRead, path::Path};
 
 use serde::de::DeserializeOwned;
 
-use crate::{FileInput, Quoting, TimeUnit, format::Format, read::text::Text};
+use crate::{
+    FileInput, Quoting, TimeUnit,
+    format::Format,
+    read::{key::SUSPECT_FORMS, text::Text},
+};
 
 /// Opens a text file as UTF-8, whatever its encoding and compression.
 pub fn open_text(path: &Path) -> Result<Box<dyn BufRead + Send>, millstream::Error> {
     let text = Text::open(path).map_err(|problem| problem.into_error(path.display()))?;
     Ok(text.reader)
+}
+
+/// Returns a warning for each way in which a text key may differ from one that looks the same.
+pub fn key_warnings(key: &str) -> impl Iterator<Item = &'static str> {
+    let found = SUSPECT_FORMS.iter().filter(move |(is_suspect, _)| is_suspect(key));
+    found.map(|(_, warning)| *warning)
 }
 
 #[derive(clap::Args, Debug)]

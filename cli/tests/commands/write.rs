@@ -126,6 +126,35 @@ fn write_sends_the_lines_of_kcat_unchanged() {
 }
 
 #[test]
+fn write_does_not_split_a_line_of_kcat_inside_json() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = "user:1:{\"a\":1}\n{\"a\":2}\n{\"id\":3}:{\"a\":3}\nzoe :{\"a\":4}\n";
+    let file = write_file(&folder, "a.txt", text);
+    for (flags, first) in [
+        (vec![], ("user:1", r#"{"a":1}"#)),
+        (vec!["-K:"], ("user", r#"1:{"a":1}"#)),
+    ] {
+        let cluster = cluster();
+        let output = succeed(&cluster, &[vec!["write", "lines", &file], flags].concat());
+        assert!(
+            output.contains("1 of 4 records have no key") && output.contains("white space"),
+            "{output}"
+        );
+        let mut expected = [
+            (Some(first.0), first.1),
+            (None, r#"{"a":2}"#),
+            (Some(r#"{"id":3}"#), r#"{"a":3}"#),
+            (Some("zoe "), r#"{"a":4}"#),
+        ];
+        expected.sort_unstable();
+        assert_eq!(
+            records(&cluster),
+            expected.map(|(key, value)| (key.map(str::to_owned), value.to_owned()))
+        );
+    }
+}
+
+#[test]
 fn write_sends_no_line_of_kcat_if_one_is_unreadable() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     let file = write_file(&folder, "a.txt", "");

@@ -14,7 +14,7 @@ type IsSuspect = fn(&str) -> bool;
 
 /// Text keys that look like another key, but differ from it, with the warning for each. No other rows are needed:
 /// of two keys that differ only in their Unicode form, at least one is not in NFC.
-const SUSPECT_FORMS: [(IsSuspect, &str); 3] = [
+pub(crate) const SUSPECT_FORMS: [(IsSuspect, &str); 3] = [
     (
         |key| (key.strip_suffix(".0")).is_some_and(|whole| is_digits(whole.trim_start_matches('-'))),
         "a key ends in `.0`, so it differs from the same integer in other inputs; export the column as integers or \

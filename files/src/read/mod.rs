@@ -6,7 +6,7 @@ mod deserializer;
 mod dialect;
 mod directory;
 mod json;
-mod key;
+pub(crate) mod key;
 mod merge;
 mod nested;
 mod notation;
