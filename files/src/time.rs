@@ -313,12 +313,22 @@ fn parse_with_month_name(text: &str) -> Option<i64> {
     parse_date_and_time([year, &month, day], time).filter(|_| year.len() == 4)
 }
 
-/// Splits off the first run of digits or of letters, and drops the punctuation before it.
+/// Splits off the first run of digits or of letters, and drops the punctuation before it and the ending of `4th`.
 fn split_word(text: &str) -> (&str, &str) {
     let text = text.trim_start_matches([' ', ',', '/', '-', '.']);
     let is_number = text.starts_with(|c: char| c.is_ascii_digit());
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() || c.is_ascii_digit() != is_number);
-    text.split_at(end.unwrap_or(text.len()))
+    let (word, rest) = text.split_at(end.unwrap_or(text.len()));
+    let is_ordinal = |suffix: &str| {
+        is_number
+            && ["st", "nd", "rd", "th"]
+                .iter()
+                .any(|end| suffix.eq_ignore_ascii_case(end))
+    };
+    match rest.split_at_checked(2) {
+        Some((suffix, rest)) if is_ordinal(suffix) => (word, rest.strip_prefix(" of ").unwrap_or(rest)),
+        _ => (word, rest),
+    }
 }
 
 /// Parses a date and the text after it: nothing, or a time of day with an optional `AM` or `PM` and offset.

@@ -168,6 +168,9 @@ fn a_date_with_one_reading_needs_no_format() {
         "13Mar2025 10:30",
         "2025-Mar-13 10:30",
         "March 13, 2025 at 12:30 pm +02:00",
+        "March 13th, 2025 10:30",
+        "13TH March 2025 10:30",
+        "13th of March 2025 10:30",
         "Thu, 13 Mar 2025 10:30:00 GMT",
     ] {
         assert_eq!(
