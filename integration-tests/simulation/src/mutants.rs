@@ -26,6 +26,12 @@ fn revealing_faults(mutant: Mutant) -> Option<Faults> {
             stalls: true,
             ..none
         },
+        // This bug needs a producer that is fenced while a heartbeat is slow.
+        Mutant::OutdatedHeartbeat => Faults {
+            refusals: true,
+            losses: true,
+            ..none
+        },
         _ => return None,
     })
 }
@@ -74,7 +80,7 @@ fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
         }
         let mut mutated = scenario_with_bug(seed, mutant).ok()?;
         if let Some(faults) = revealing_faults(mutant) {
-            // Skip at-least-once runs, in which these faults can have the same effect as the bug.
+            // Skip at-least-once runs, in which these faults can have the same effect as the bug, or none.
             if !mutated.about.exactly_once {
                 return None;
             }

@@ -89,6 +89,7 @@ struct Setup {
     commits_when_idle: bool,
     partitions: i32,
     cache_bytes: usize,
+    has_least_memory: bool,
 }
 
 impl Setup {
@@ -99,6 +100,8 @@ impl Setup {
             exactly_once: draw.next_below(4) > 0,
             partitions: pick(&mut draw, &[1, 2, 3]),
             cache_bytes: pick(&mut draw, &[0, 1 << 20]),
+            // A random number would change the settings of every seed.
+            has_least_memory: seed % 4 == 3,
             draw,
         }
     }
@@ -114,13 +117,16 @@ impl Setup {
     /// Returns a simulator with all faults, and the topics [`INPUT`] and [`OUTPUT`].
     fn simulator(&mut self, builder: &StreamsBuilder) -> Result<Simulator, String> {
         let topology = builder.build().map_err(|error| error.to_string())?;
-        let config = StreamsConfig::new("app")
+        let mut config = StreamsConfig::new("app")
             .processing_guarantee(guarantee(self.exactly_once))
             .commit_interval(millis(self.pick(&[50, 100, 300, 2_000])))
             .commit_when_idle(self.commits_when_idle)
             .rebalance_timeout(REBALANCE_TIMEOUT)
             .stream_threads(self.pick(&[1, 1, 2]))
             .record_cache_bytes(self.cache_bytes);
+        if self.has_least_memory {
+            config = config.state_memory_bytes(1 << 20);
+        }
         let (instances, standbys) = self.pick(&[(1, 0), (1, 0), (2, 0), (2, 1)]);
         let protocol = self.pick(&[GroupProtocol::Streams, GroupProtocol::Classic]);
         Ok(Simulator::new(in_group(config, protocol, standbys), topology)

@@ -1,6 +1,7 @@
 //! Compares rolling features, `top_n`, and map and list stores with naive models.
 use std::collections::{BTreeMap, BTreeSet};
 
+use millstream::dsl::serde::{Serde, SerdeError};
 use millstream::prelude::*;
 use millstream::testing::{Faults, Run};
 
@@ -23,6 +24,21 @@ struct Event {
     /// A value that identifies the record.
     value: i64,
     time: i64,
+}
+
+/// Writes a number and then this many zeros.
+struct Padded(usize);
+
+impl Serde<i64> for Padded {
+    fn serialize(&self, number: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        I64Serde.serialize(number, out)?;
+        out.resize(out.len() + self.0, 0);
+        Ok(())
+    }
+
+    fn deserialize(&self, bytes: &[u8]) -> Result<i64, SerdeError> {
+        I64Serde.deserialize(&bytes[..bytes.len().saturating_sub(self.0)])
+    }
 }
 
 /// Generates `(key, value, time)` records. About half share one key. Times are out of order by less than `disorder`.
@@ -96,23 +112,27 @@ fn features(setup: &mut Setup) -> Result<Case, String> {
         f.sum("sum", all, |n| *n),
         f.min("min", all, |n| *n),
     );
+    // The operator defers the write of a key's head only if there is no distinct count.
+    let has_distinct = !setup.has_least_memory || tile == 3;
     let (values, xor) = (
-        f.distinct("values", all, |n| n / 1_000),
+        has_distinct.then(|| f.distinct("values", all, |n| n / 1_000)),
         f.fold("xor", all, |n| *n, |a, b| a ^ b),
     );
     let builder = StreamsBuilder::new();
     let input = builder.stream::<i64, i64>(INPUT);
+    // With the least memory, the operator's cache holds only one to three such keys.
+    let keys = Grouped::new().key_serde(Padded(if setup.has_least_memory { 50_000 } else { 0 }));
     let groups = if repartitions {
         builder.event_time(EventTime::ordered());
-        input.group_by(|_, value| value % 2)
+        input.group_by_with(|_, value| value % 2, keys)
     } else {
-        input.group_by_key()
+        input.group_by_key_with(keys)
     };
     let late = groups.late("late").map_values(|n| format!("{n} late"));
     let results = groups.rolling(f, move |n, r| {
         format!(
             "{n} {:?}",
-            [0, 1].map(|h| (r[count[h]], r[sum[h]], r[min[h]], r[values[h]], r[xor[h]]))
+            [0, 1].map(|h| (r[count[h]], r[sum[h]], r[min[h]], values.map(|v| r[v[h]]), r[xor[h]]))
         )
     });
     results.merge(&late).to(OUTPUT);
@@ -148,7 +168,7 @@ fn features(setup: &mut Setup) -> Result<Case, String> {
                     all().count(),
                     all().sum::<i64>(),
                     all().min(),
-                    values.len(),
+                    has_distinct.then_some(values.len()),
                     all().reduce(|a, b| a ^ b),
                 )
             });
