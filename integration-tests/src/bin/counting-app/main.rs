@@ -44,6 +44,9 @@ struct Args {
     /// Build an exact topology. With the feature `failpoints`, all its promises go through the progress topic.
     #[arg(long, requires = "operators")]
     exact: bool,
+    /// Also write a new row of this size for each record, to a store without a changelog.
+    #[arg(long, requires = "sequenced")]
+    ballast_bytes: Option<usize>,
     #[arg(long)]
     client_id: Option<String>,
     #[arg(long, default_value_t = 10_000)]
@@ -127,8 +130,15 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
         } else {
             TimestampExtractor::Record
         };
-        let mut values = builder
-            .stream::<String, String>(Consumed::topic(args.input.as_str()).timestamps(timestamps))
+        let input = builder.stream::<String, String>(Consumed::topic(args.input.as_str()).timestamps(timestamps));
+        if let Some(bytes) = args.ballast_bytes {
+            builder.accept(Risk::LostState);
+            let windows = TimeWindows::of(millis(1)).grace(seconds(30));
+            let store = Materialized::named("ballast").logging(false).caching(false);
+            let rows = input.group_by_key().windowed_by(windows);
+            let _ = rows.aggregate_with(Vec::new, move |_, _, _| vec![0_u8; bytes], store);
+        }
+        let mut values = input
             .try_map_values(move |value| {
                 if !processing_time.is_zero() {
                     std::thread::sleep(processing_time);

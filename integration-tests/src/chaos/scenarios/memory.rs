@@ -20,6 +20,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 
 /// The configured memory budget for stores.
 const BUDGET: usize = 64 << 20;
+/// The size of a further row for each record. An instance with one partition then writes more than its budget.
+const BALLAST_BYTES: usize = 96 << 10;
 /// The allowance for code, threads and client buffers.
 const OVERHEAD: u64 = 256 << 20;
 /// A cgroup limit that is too low for the process to start. The next constant is the same for `RLIMIT_DATA`.
@@ -31,6 +33,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(30);
 fn memory_limited(s: &mut Execution<'_>) -> ChaosResult {
     let options = TestAppOptions {
         state_memory_bytes: BUDGET,
+        arguments: vec![format!("--ballast-bytes={BALLAST_BYTES}")],
         ..TestAppOptions::default()
     };
     let mut peak = 0;
@@ -54,6 +57,8 @@ fn memory_limited(s: &mut Execution<'_>) -> ChaosResult {
         kill_if_running(app)?;
         restart(app, 0)
     })?;
+    s.outcome
+        .require_event("used half of its budget", peak >= BUDGET as u64 / 2);
     let note = format!(
         "peak under the limit of {} MiB: {} MiB",
         (BUDGET as u64 + OVERHEAD) >> 20,
