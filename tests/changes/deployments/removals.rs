@@ -300,3 +300,28 @@ async fn a_rollback_does_not_fire_the_timers_of_an_earlier_deployment() {
     }
     assert_eq!(env.values("out", "ann"), [0; 0], "payments reported as unconfirmed");
 }
+
+/// Copying the JSON of a repartitioned record to the output would publish a field that the new version has removed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_field_is_not_published_for_records_of_the_previous_version() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Payment {
+        cents: i64,
+    }
+    let version = topology(|builder| {
+        builder.default_serde::<Payment>(json());
+        let payments = builder
+            .stream::<String, i64>("in")
+            .map_values(|cents| Payment { cents: *cents });
+        payments.repartition_with(Repartitioned::named("payments")).to("out");
+    });
+    let env = TestEnv::new(&["in", "out"], 1);
+    env.run_as(env.app(), version.clone()).await.unwrap();
+    let unread = [("ann", r#"{"cents":5,"card":"4111"}"#)];
+    (env.cluster
+        .write("shop-payments-repartition", StringSerde, StringSerde, unread))
+    .unwrap();
+    env.run_as(env.app(), version).await.unwrap();
+    let output = env.cluster.read("out", StringSerde, StringSerde).unwrap();
+    assert_eq!(output, [("ann".to_owned(), r#"{"cents":5}"#.to_owned())]);
+}

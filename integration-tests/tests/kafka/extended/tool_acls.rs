@@ -24,7 +24,7 @@ use crate::support::{TIMEOUT, command, until};
 type Acl = (&'static str, &'static str, &'static [&'static str]);
 
 /// The ACLs of each user. The application is `shop`, and the versions of the service are `fraud-1` and `fraud-2`.
-const USERS: [(&str, &[Acl]); 11] = [
+const USERS: [(&str, &[Acl]); 12] = [
     (
         "monitor",
         &[GROUP, ("topic", "shop-", DESCRIBE), MANIFEST, ORDERS, RETURNS],
@@ -81,6 +81,18 @@ const USERS: [(&str, &[Acl]); 11] = [
             ("topic", "fraud-", DESCRIBE),
             ORDERS,
             RETURNS,
+        ],
+    ),
+    (
+        "no-manifest",
+        &[
+            ("group", "fraud-", READ),
+            ("topic", "fraud-3-", READ_CONFIGS),
+            ("topic", "fraud-1-millstream-journal-", READ_CONFIGS),
+            ("topic", "orders", READ_CONFIGS),
+            ("topic", "returns", READ_CONFIGS),
+            ("topic", "scores", WRITE),
+            VERSIONS_1,
         ],
     ),
     (
@@ -145,6 +157,16 @@ fn create_acls(server: &KafkaServer) {
     broker.read_exact(&mut [0; 4]).unwrap();
 }
 
+fn sums(output: &str) -> Topology {
+    let builder = StreamsBuilder::exact();
+    let texts = (builder.stream::<String, String>("orders")).merge(&builder.stream("returns"));
+    let numbers = texts.try_map_values(|text| text.parse::<i64>());
+    let grouped = numbers.group_by_with(|key, _| key.to_uppercase(), Grouped::named("keys"));
+    let store = Materialized::named("sums").caching(false);
+    grouped.reduce_with(|sum, n| sum + n, store).to_stream().to(output);
+    builder.build().unwrap()
+}
+
 /// A broker with the users. The applications connect without restrictions.
 struct Site {
     security: Security,
@@ -183,12 +205,6 @@ impl Site {
     }
 
     fn up(&self, app: KafkaStreamsBuilder, output: &str) -> KafkaStreams {
-        let builder = StreamsBuilder::exact();
-        let texts = (builder.stream::<String, String>("orders")).merge(&builder.stream("returns"));
-        let numbers = texts.try_map_values(|text| text.parse::<i64>());
-        let grouped = numbers.group_by_with(|key, _| key.to_uppercase(), Grouped::named("keys"));
-        let store = Materialized::named("sums").caching(false);
-        grouped.reduce_with(|sum, n| sum + n, store).to_stream().to(output);
         let handlers = Handlers {
             processing: Arc::new(LogAndContinue),
             dead_letter_topic: (output == "totals").then(|| "failed".into()),
@@ -196,10 +212,7 @@ impl Site {
         };
         let app = app.state_dir(self.dir.path()).handlers(handlers);
         self.runtime.block_on(async {
-            let app = app
-                .start_on(self.cluster.clone(), builder.build().unwrap())
-                .await
-                .unwrap();
+            let app = app.start_on(self.cluster.clone(), sums(output)).await.unwrap();
             app.until_caught_up(TIMEOUT).await.unwrap();
             app
         })
@@ -231,7 +244,7 @@ impl Site {
         assert!(is_forbidden, "{user}: {line}: {outcome:?}\n{text}");
     }
 
-    fn unwritable_topics(&self, user: &str) -> Vec<String> {
+    fn connect_as(&self, user: &str) -> KafkaCluster {
         let authority = self.security.authority();
         let properties = [
             ("security.protocol", "SASL_SSL"),
@@ -240,12 +253,26 @@ impl Site {
             ("sasl.username", user),
             ("sasl.password", user),
         ];
-        let cluster = KafkaCluster::connect(
+        KafkaCluster::connect(
             self.security.bootstrap(),
             &properties.map(|(name, value)| (name.into(), value.into())),
         )
-        .unwrap();
-        let mut admin = millstream::cluster::Cluster::admin(&cluster, "test").unwrap();
+        .unwrap()
+    }
+
+    /// Without the manifest of the live version, a follower could not tell which input that version lacks.
+    fn rejects_a_follower_that_cannot_read_the_manifest(&self) {
+        let app = KafkaStreams::builder("fraud-3").journal(days(1)).follow("fraud-1");
+        let start = (app.state_dir(self.dir.path())).start_on(self.connect_as("no-manifest"), sums("scores"));
+        let error = self.runtime.block_on(start).unwrap_err().to_string();
+        assert!(
+            error.contains("the manifest of fraud-1 cannot be read; grant READ"),
+            "{error}"
+        );
+    }
+
+    fn unwritable_topics(&self, user: &str) -> Vec<String> {
+        let mut admin = millstream::cluster::Cluster::admin(&self.connect_as(user), "test").unwrap();
         let mut topics = admin
             .unwritable_topics(&["failed", "orders", "totals"].map(String::from), TIMEOUT)
             .unwrap();
@@ -309,6 +336,7 @@ fn each_command_works_with_its_documented_acls_and_fails_without_one() {
         KafkaStreams::builder("fraud-2").journal(days(1)).follow("fraud-1"),
         "scores",
     );
+    site.rejects_a_follower_that_cannot_read_the_manifest();
     site.works("comparer", "lag fraud-2", "follows fraud-1");
     site.works("comparer", "compare fraud-1 fraud-2", "scores");
     site.is_forbidden("no-configs", "compare fraud-1 fraud-2");
