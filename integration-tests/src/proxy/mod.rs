@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use crate::kafka::{self, KafkaServer, ServerConfig, free_ports};
 pub use frame::api;
 use rules::ActiveRule;
 pub use rules::{Action, NetworkPartition, Rule, RuleGuard, Side, SlowLink};
@@ -96,6 +97,21 @@ impl Proxy {
             routes: routes.to_vec(),
             _runtime: runtime,
         })
+    }
+
+    /// Starts the one broker of `config`, and a plaintext proxy for it.
+    ///
+    /// # Errors
+    /// When either does not start.
+    pub fn with_broker(config: ServerConfig) -> kafka::Result<(KafkaServer, Self)> {
+        let ports = free_ports(2)?;
+        let (broker, listen) = (ports[0], ports[1]);
+        let server = KafkaServer::start_with(&config.second_listener(broker, listen))?;
+        let proxy = Self::start(&[Route { listen, broker }], None).map_err(|error| kafka::HarnessError::Server {
+            server: "the proxy",
+            reason: error.to_string(),
+        })?;
+        Ok((server, proxy))
     }
 
     /// Returns the bootstrap servers for applications, as `host:port,...`.

@@ -4,8 +4,8 @@ use std::time::Duration;
 use millstream_integration_tests::kafka::{
     KafkaServer, NewRecord, ObservedRecord, Observer, Result, View, producer_config,
 };
-use millstream_integration_tests::proxy::{Action, Proxy, Route, Rule, Side, api};
-use millstream_test_broker::{JvmCluster, ServerConfig, Signal, free_ports};
+use millstream_integration_tests::proxy::{Action, Proxy, Rule, Side, api};
+use millstream_test_broker::{JvmCluster, ServerConfig, Signal};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
@@ -95,10 +95,7 @@ mod extended {
 
     #[test]
     fn input_producer_writes_each_record_once_after_a_sequence_gap() {
-        let ports = free_ports(2).unwrap();
-        let (broker, listen) = (ports[0], ports[1]);
-        let server = KafkaServer::start_with(&ServerConfig::new(1).second_listener(broker, listen)).unwrap();
-        let proxy = Proxy::start(&[Route { listen, broker }], None).unwrap();
+        let (server, proxy) = Proxy::with_broker(ServerConfig::new(1)).unwrap();
         let observer = server.observer().unwrap();
         let mut config = producer_config(&proxy.bootstrap(), None);
         config.set("socket.timeout.ms", "5000");

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use millstream::{GroupProtocol, prelude::*};
 use millstream_integration_tests::{
-    kafka::{KafkaServer, NewRecord, Observer, ServerConfig, free_ports},
-    proxy::{Action, Proxy, Route, Rule, Side, api},
+    kafka::{NewRecord, Observer, ServerConfig},
+    proxy::{Action, Proxy, Rule, Side, api},
 };
 
 use crate::support::{TIMEOUT, until};
@@ -107,11 +107,8 @@ fn failing_assignment(observer: Observer, proxy: &Proxy) {
 
 #[test]
 fn counts_stay_exact_through_server_errors_slow_responses_and_failed_assignments() {
-    let ports = free_ports(2).unwrap();
-    let (broker, listen) = (ports[0], ports[1]);
-    let config = ServerConfig::new(1).second_listener(broker, listen);
-    let server = KafkaServer::start_with(&config.property("group.streams.initial.rebalance.delay.ms", 0)).unwrap();
-    let proxy = &Proxy::start(&[Route { listen, broker }], None).unwrap();
+    let config = ServerConfig::new(1).property("group.streams.initial.rebalance.delay.ms", 0);
+    let (server, proxy) = &Proxy::with_broker(config).unwrap();
     std::thread::scope(|scope| {
         for scenario in [unknown_server_errors, slow_fetches, failing_assignment] {
             let observer = server.observer().unwrap();

@@ -7,8 +7,8 @@ use millstream::cluster::{
     kafka::KafkaCluster,
 };
 use millstream_integration_tests::{
-    kafka::{KafkaServer, NewRecord, Observer, ServerConfig, free_ports},
-    proxy::{Action, Proxy, Route, Rule, Side, api},
+    kafka::{KafkaServer, NewRecord, Observer, ServerConfig},
+    proxy::{Action, Proxy, Rule, Side, api},
 };
 
 use crate::support::{TIMEOUT, done, send, until, waker};
@@ -74,11 +74,8 @@ impl Reader {
 }
 
 fn start(slots: usize) -> (KafkaServer, Proxy, Observer, KafkaCluster) {
-    let ports = free_ports(2).unwrap();
-    let (broker, listen) = (ports[0], ports[1]);
-    let config = ServerConfig::new(1).second_listener(broker, listen);
-    let server = KafkaServer::start_with(&config.property("max.incremental.fetch.session.cache.slots", slots)).unwrap();
-    let proxy = Proxy::start(&[Route { listen, broker }], None).unwrap();
+    let config = ServerConfig::new(1).property("max.incremental.fetch.session.cache.slots", slots);
+    let (server, proxy) = Proxy::with_broker(config).unwrap();
     let observer = server.observer().unwrap();
     observer.create_topic("in", PARTITIONS).unwrap();
     let cluster = KafkaCluster::connect(&proxy.bootstrap(), &[]).unwrap();

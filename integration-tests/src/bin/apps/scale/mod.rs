@@ -12,8 +12,8 @@ use millstream::{
     prelude::*,
 };
 use millstream_integration_tests::{
-    kafka::{KafkaServer, Observer, ServerConfig, Signal, View, free_ports},
-    proxy::{Action, Proxy, Route, Rule, Side, SlowLink, api},
+    kafka::{Observer, ServerConfig, Signal, View},
+    proxy::{Action, Proxy, Rule, Side, SlowLink, api},
 };
 use rdkafka::Message;
 
@@ -47,11 +47,9 @@ pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
     if options.capacity {
         return capacity::run(&options.partitions);
     }
-    let ports = free_ports(2)?;
-    let (broker, listen) = (ports[0], ports[1]);
-    let server = KafkaServer::start_with(&ServerConfig::new(1).heap_mib(1_024).second_listener(broker, listen))?;
+    let (server, proxy) = Proxy::with_broker(ServerConfig::new(1).heap_mib(1_024))?;
     let site = Site {
-        proxy: Proxy::start(&[Route { listen, broker }], None)?,
+        proxy,
         cluster: KafkaCluster::connect(server.bootstrap(), &[])?,
         observer: server.observer()?,
     };

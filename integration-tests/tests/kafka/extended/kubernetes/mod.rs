@@ -11,8 +11,8 @@ use std::{
 
 use millstream::prelude::{millis, seconds};
 use millstream_integration_tests::{
-    kafka::{KafkaServer, NewRecord, ServerConfig, free_ports},
-    proxy::{Action, Proxy, Route, Rule, Side, api},
+    kafka::{KafkaServer, NewRecord, ServerConfig},
+    proxy::{Action, Proxy, Rule, Side, api},
 };
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
@@ -34,14 +34,12 @@ struct StatefulSet {
 
 impl StatefulSet {
     fn new() -> Self {
-        let (ports, root) = (free_ports(2).unwrap(), tempfile::tempdir().unwrap());
-        let (listen, broker) = (ports[0], ports[1]);
-        let proxy = Proxy::start(&[Route { listen, broker }], None).unwrap();
+        let root = tempfile::tempdir().unwrap();
         // Delay the abort of timed-out transactions. If the only broker aborts a transaction while it restarts, it can
         // omit the transaction markers, and the transaction then hangs.
         let config =
             ServerConfig::new(1).property("transaction.abort.timed.out.transaction.cleanup.interval.ms", 60_000);
-        let server = KafkaServer::start_with(&config.second_listener(broker, listen)).unwrap();
+        let (server, proxy) = Proxy::with_broker(config).unwrap();
         let observer = server.observer().unwrap();
         observer.create_topics(&["in", "out"], 6).unwrap();
         let replicas = manifest::value(manifest::MANIFEST, "replicas").parse().unwrap();
