@@ -91,7 +91,7 @@ pub(super) async fn scan_or_lookup(
         return lookup_keys(Lookup::new(&shared, store, &times, &scope)?, &keys).await;
     }
     match keys.pop() {
-        Some(key) => lookup_key(State(shared), Path((store, key)), Query(parameters), times, scope).await,
+        Some(key) => lookup_one(Lookup::new(&shared, store, &times, &scope)?, &key).await,
         None if times.as_of.or(times.from).or(times.to).is_some() => Err(ErrorResponse(
             StatusCode::BAD_REQUEST,
             "`as_of`, `from` and `to` need a key".into(),
@@ -177,8 +177,11 @@ pub(super) async fn lookup_key(
     Query(scope): Query<Scope>,
 ) -> Result<Response, ErrorResponse> {
     check_no_other_keys(&parameters, std::slice::from_ref(&key))?;
-    let lookup = Lookup::new(&shared, store, &times, &scope)?;
-    let (key, deadline) = (lookup.key(&key)?, Instant::now() + LOOKUP_TIMEOUT);
+    lookup_one(Lookup::new(&shared, store, &times, &scope)?, &key).await
+}
+
+async fn lookup_one(lookup: Lookup, key: &str) -> Result<Response, ErrorResponse> {
+    let (key, deadline) = (lookup.key(key)?, Instant::now() + LOOKUP_TIMEOUT);
     let partition_bytes = lookup.text.partition_bytes(&key.bytes);
     let found = lookup
         .source

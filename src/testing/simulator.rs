@@ -558,7 +558,7 @@ impl Simulator {
         keep_trace: bool,
         script: impl FnOnce(&mut Stage<'_>) -> Result<(), String>,
     ) -> Result<Run, Failure> {
-        self.start(seed, keep_trace)?.follow(script)
+        self.start(seed, keep_trace)?.run_script(script)
     }
 
     fn start(&self, seed: u64, keep_trace: bool) -> Result<Simulation<'_>, Failure> {

@@ -72,7 +72,7 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// Runs the operators for the request with this ticket.
-    pub(crate) fn follow(
+    pub(crate) fn track(
         &self,
         ticket: Option<Rc<[u8]>>,
         process: impl FnOnce() -> ProcessResult,

@@ -203,7 +203,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
             }
         },
         Stage::Following(replica, staleness) => {
-            let (stage, next) = follow(task, replica, staleness, parts, now);
+            let (stage, next) = apply_batch(task, replica, staleness, parts, now);
             (Some(stage), next)
         }
         Stage::NoChangelog => (Some(Stage::NoChangelog), at(IDLE_INTERVAL)),
@@ -220,7 +220,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
 }
 
 /// Applies one batch.
-fn follow(
+fn apply_batch(
     task: TaskId,
     mut replica: Box<RestoringTask>,
     mut staleness: Staleness,
@@ -242,7 +242,7 @@ fn follow(
         parts.positions.set_end(task, ends.sum());
     }
     let progress = progress.and_then(|progress| {
-        follow_commits(task, &mut replica, &mut staleness, parts, now)?;
+        advance_to_commits(task, &mut replica, &mut staleness, parts, now)?;
         replica.is_whole_at_ms(now.wall_ms)?;
         let position = |store| {
             Some(
@@ -275,7 +275,7 @@ fn follow(
 }
 
 /// Lets the tables that are restored from a source topic advance to the offsets that the active task has committed.
-fn follow_commits(
+fn advance_to_commits(
     task: TaskId,
     replica: &mut RestoringTask,
     staleness: &mut Staleness,

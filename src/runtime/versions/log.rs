@@ -71,9 +71,9 @@ impl<'a> Log<'a> {
         client: &str,
         (id, leader): (&str, Option<&str>),
     ) -> AttemptResult<Self> {
-        let mut log = Self::follow_name(timer, cluster, client, id).await?;
+        let mut log = Self::resolve_name(timer, cluster, client, id).await?;
         if let Some(leader) = leader.filter(|_| log.has_expired) {
-            log = Self::follow_name(timer, cluster, client, leader).await?;
+            log = Self::resolve_name(timer, cluster, client, leader).await?;
             log.has_expired |= !log.service.versions.contains_key(id);
         }
         if !log.has_expired {
@@ -89,7 +89,7 @@ impl<'a> Log<'a> {
             .into())
     }
 
-    async fn follow_name(timer: &'a Timer, cluster: &'a dyn Cluster, client: &str, id: &str) -> AttemptResult<Self> {
+    async fn resolve_name(timer: &'a Timer, cluster: &'a dyn Cluster, client: &str, id: &str) -> AttemptResult<Self> {
         let mut log = Self::new(timer, cluster, client, id)?;
         if !log
             .admin

@@ -117,7 +117,7 @@ impl Checker {
     }
 
     /// Switches to tracking the offsets of `application_id`, and forgets the offsets tracked so far.
-    pub(super) fn follow(&mut self, application_id: &str) {
+    pub(super) fn switch_to(&mut self, application_id: &str) {
         application_id.clone_into(&mut self.application_id);
         self.committed.clear();
         self.due.clear();

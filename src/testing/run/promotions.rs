@@ -91,7 +91,7 @@ impl Simulation<'_> {
         }
         let plan = self.plan.to_mut();
         (plan.config, plan.topology) = (live.config.clone(), live.topology.clone());
-        self.checker.follow(&observer.service.live);
+        self.checker.switch_to(&observer.service.live);
         self.checker.expect_version(plan);
         Ok(())
     }

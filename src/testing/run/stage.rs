@@ -23,7 +23,7 @@ pub struct Stage<'a>(Simulation<'a>);
 millstream_dsl::opaque_debug!(Stage<'a>);
 
 impl<'a> Simulation<'a> {
-    pub(in crate::testing) fn follow(
+    pub(in crate::testing) fn run_script(
         mut self,
         script: impl FnOnce(&mut Stage<'a>) -> StepResult,
     ) -> Result<Run, Failure> {

@@ -102,7 +102,7 @@ impl Simulation<'_> {
             true => "state moved to a count that is no multiple",
             false => "state moved to a multiple",
         });
-        self.checker.follow(&version.config.application_id);
+        self.checker.switch_to(&version.config.application_id);
         // The new application has its own state directory.
         for instance in &mut self.instances {
             instance.disk.erase();
@@ -120,7 +120,7 @@ impl Simulation<'_> {
         self.stop_all()?;
         // The checker tracks the highest offsets ever committed, but the move reads the last committed offsets. Under
         // at-least-once the last offsets may be lower, so reset the checker.
-        self.checker.follow(&self.plan.config.application_id);
+        self.checker.switch_to(&self.plan.config.application_id);
         if was_ready && self.unfinished_work()?.is_none() {
             return Ok(());
         }

@@ -21,7 +21,7 @@ impl Inputs {
         let Some(input) = self.all.get_mut(n) else {
             return Ok(None);
         };
-        if input.order.follows_writer() && records.has_append_time() {
+        if input.order.has_written_by() && records.has_append_time() {
             let message =
                 "the records have the brokers' timestamps, but written_by follows the event time of their application";
             let error = Error::new(ErrorKind::Configuration, message).task(ops.name.clone());

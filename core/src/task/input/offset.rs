@@ -7,10 +7,13 @@ use crate::task::format::{
 };
 
 impl Input {
-    /// Decodes the metadata of the committed offset.
+    /// Returns the metadata of the committed offset.
     pub(crate) fn metadata(&self) -> OffsetMetadata {
-        let text = self.committed.as_ref().map(|(_, stored)| stored.text());
-        OffsetMetadata::decode(text.as_deref().unwrap_or(""))
+        match &self.committed {
+            Some((_, StoredMetadata::Written(metadata))) => OffsetMetadata::clone(metadata),
+            Some((_, StoredMetadata::Fetched(text))) => OffsetMetadata::decode(text),
+            None => OffsetMetadata::decode(""),
+        }
     }
 
     /// Returns whether the current offset is already committed with this metadata.

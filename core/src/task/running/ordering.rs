@@ -129,8 +129,8 @@ impl Task {
     }
 
     /// Takes promises from the progress topic, before [`follow`](Self::follow). Returns whether that may have released a record.
-    pub fn follow_reports(&mut self, reports: &BTreeMap<TopicPartition, ReportedPromises>) -> bool {
-        (self.inputs.ordered()).is_some_and(|(order, inputs)| order.follow_reports(inputs, reports))
+    pub fn apply_reports(&mut self, reports: &BTreeMap<TopicPartition, ReportedPromises>) -> bool {
+        (self.inputs.ordered()).is_some_and(|(order, inputs)| order.apply_reports(inputs, reports))
     }
 
     /// Returns the index of each lane in the order plan, and the stamp below which it has processed everything.

@@ -226,7 +226,7 @@ impl TimedOperator for Expiry {
     fn next_due(&self) -> i64 {
         self.due_time().filter(|_| !self.by_wall_clock).unwrap_or(i64::MAX)
     }
-    fn follows_sources(&self) -> bool {
+    fn advances_with_sources(&self) -> bool {
         !self.is_delayed && !self.clock.is_scheduled()
     }
     fn resume(&self, source_time: i64) {

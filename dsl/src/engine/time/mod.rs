@@ -165,7 +165,7 @@ pub(crate) trait TimedOperator {
         None
     }
     /// Whether source records advance the clock even if they do not reach the operator.
-    fn follows_sources(&self) -> bool {
+    fn advances_with_sources(&self) -> bool {
         false
     }
 }
@@ -373,10 +373,11 @@ impl Clocks {
                 needs_commit |= end > clock.now();
                 clock.advance(time.max(end));
             }
-            if self
-                .calls
-                .is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 })
-                && node.is_due()
+            if self.calls.is_full_after(if node.operator.advances_with_sources() {
+                0
+            } else {
+                index + 1
+            }) && node.is_due()
             {
                 // This operator cannot emit, because an async operator is full. Continue with the later operators,
                 // because the async operator may be waiting for them to emit.
@@ -402,7 +403,7 @@ impl Clocks {
     /// `stages` topics away from the application's input are advanced.
     fn advance_deadlines(&self, stages: u32, times: &[i64], has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
         let nodes = self.timed.iter().filter(|node| node.stage < stages);
-        for node in nodes.filter(|node| node.operator.follows_sources()) {
+        for node in nodes.filter(|node| node.operator.advances_with_sources()) {
             let input_time = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
             let time = input_time.unwrap_or(-1).saturating_sub(node.lag_ms);
             node.operator.clock().advance(time);
@@ -413,7 +414,7 @@ impl Clocks {
     /// Whether an operator after the first `timed` must emit its due results before it receives an async result.
     pub(super) fn must_emit_after(&self, timed: usize) -> bool {
         let mut later = self.timed.iter().skip(timed);
-        later.any(|node| node.awaits_time_hook() && !node.operator.follows_sources())
+        later.any(|node| node.awaits_time_hook() && !node.operator.advances_with_sources())
     }
 
     /// Whether held results go to a repartition topic or to another timed operator.

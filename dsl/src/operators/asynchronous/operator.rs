@@ -478,7 +478,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 .or_else(|error| cx.operator_failed(error, timestamp, headers));
             result.or_else(|error| handle_downstream_error(cx, error, timestamp, headers))
         };
-        let forward = || self.hop.follow(cx, timestamp, headers, forward);
+        let forward = || self.hop.track(cx, timestamp, headers, forward);
         cx.at_stream_time(time, || cx.with_context(&held.context, forward))?;
         row.map_or(Ok(()), |row| self.storage.delete(cx, row))
     }

@@ -133,7 +133,7 @@ impl Resume {
         let mut reader = Reader(value);
         let number = self.sequence.read_number(&mut reader)?;
         self.sequence.advance(number)?;
-        self.hop.follow(cx, timestamp, headers, || {
+        self.hop.track(cx, timestamp, headers, || {
             if reader.is_empty() {
                 return Ok(());
             }

@@ -140,7 +140,7 @@ impl<K, V, KT, VT, VR> JoinRows<K, V, KT, VT, VR> {
                 cx.with_context(&context, || cx.operator_failed(error, timestamp, headers))
             }
         };
-        self.hop.follow(cx, timestamp, headers, join)
+        self.hop.track(cx, timestamp, headers, join)
     }
 }
 

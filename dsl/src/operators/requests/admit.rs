@@ -160,7 +160,7 @@ impl<K, V> AdmitRequest<K, V> {
         ticket: Option<&Ticket>,
     ) -> Result<Progress, Failure> {
         let headers = with_ticket(record.headers, ticket.map(Ticket::encode).as_deref());
-        cx.requests.follow(ticket_of(&headers), || {
+        cx.requests.track(ticket_of(&headers), || {
             self.children.forward(cx, record.with_own_headers(&headers))
         })
     }

@@ -68,7 +68,7 @@ impl Hop {
     }
 
     /// Runs the operators of the hop for a record.
-    pub(crate) fn follow(
+    pub(crate) fn track(
         &self,
         cx: &TaskContext,
         timestamp: i64,
@@ -78,7 +78,7 @@ impl Hop {
         let Some((store, ticket)) = self.0.as_ref().and_then(|store| Some((store, ticket_of(headers)?))) else {
             return process();
         };
-        let progress = cx.requests.follow(Some(ticket.clone()), process)?;
+        let progress = cx.requests.track(Some(ticket.clone()), process)?;
         let Some(Ok(Ticket { token, address })) = (progress.copies != 1).then(|| Ticket::decode(&ticket)) else {
             return Ok(());
         };
@@ -104,6 +104,6 @@ impl SourceWrapper for HopSource {
 
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         self.0
-            .follow(cx, timestamp, headers, || self.1.process(cx, raw, timestamp, headers))
+            .track(cx, timestamp, headers, || self.1.process(cx, raw, timestamp, headers))
     }
 }

@@ -4,10 +4,7 @@
 //! of the last 1, 2, 4 ... pages, for each power of two that divides `n + 1`. For example, page 3 summarizes page 3,
 //! pages 2-3 and pages 0-3. A read starts at the newest page and uses the largest summary that the `Visitor` accepts,
 //! so it reads single entries only near the ends of a time range. `mod.rs` defines head row, entry, cell and tile.
-use std::{
-    ops::{Range, RangeInclusive},
-    rc::Rc,
-};
+use std::ops::{Range, RangeInclusive};
 
 use millstream_state::UpdateContext;
 
@@ -196,11 +193,6 @@ impl Log {
         *self = Self { pages, tail, ..*other };
     }
 
-    /// Reads a page. A page is missing only if its key has expired, and a crash came before the head row was deleted.
-    fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<[u8]>>> {
-        rows.page(self.log_kind, number)
-    }
-
     /// Returns an arrival number that is higher than those of earlier entries with this time. Only entries with the
     /// same time are counted, because older ones may be trimmed from the head row between two calls.
     pub(super) fn next_arrival(&self, time: i64) -> Result<u64> {
@@ -274,7 +266,7 @@ impl Log {
             if level > 0 {
                 let is_whole = number + 1 - (1 << level) >= self.pages.start;
                 let older_half = if is_whole {
-                    self.page(rows, number - (1 << (level - 1)))?
+                    rows.page(self.log_kind, number - (1 << (level - 1)))?
                 } else {
                     None
                 };
@@ -313,7 +305,9 @@ impl Log {
         visitor.entries(rows, &self.tail)?;
         let mut end = if self.max_time < from { 0 } else { self.pages.end };
         while end > self.pages.start {
-            let Some(row) = self.page(rows, end - 1)? else { break };
+            let Some(row) = rows.page(self.log_kind, end - 1)? else {
+                break;
+            };
             let mut page = Page::parse(&row)?;
             if page.max_time < from {
                 break;
@@ -348,7 +342,7 @@ impl Log {
             if self.pages.is_empty() || self.first_newest >= floor {
                 return Ok(true);
             }
-            if let Some(row) = self.page(rows, self.pages.start)? {
+            if let Some(row) = rows.page(self.log_kind, self.pages.start)? {
                 let mut page = Page::parse(&row)?;
                 (_, self.first_newest, _) = page.next_summary()?.ok_or(Malformed)?;
                 if self.first_newest >= floor {
@@ -402,7 +396,7 @@ impl Log {
     ) -> Result<()> {
         let mut end = self.pages.end;
         while end > self.pages.start
-            && let Some(row) = self.page(rows, end - 1)?
+            && let Some(row) = rows.page(self.log_kind, end - 1)?
         {
             let (mut page, mut summaries, mut entries) = (Page::parse(&row)?, Vec::new(), Vec::new());
             let mut size = 1_u64;

@@ -224,12 +224,8 @@ impl<K, V, W> Operator<K, V, W> {
             update.evaluate(time, cutoff, emitted.is_some(), extract)?;
             let result = emitted.map(|value| (output.map)(value, &update.features, &mut update.withheld));
             let context = cx.update_context(time, record.headers);
-            update.store(
-                cx,
-                &self.idle,
-                (cutoff, self.owns_store && cx.keeps_decoded()),
-                &context,
-            )?;
+            let may_defer = self.owns_store && cx.keeps_decoded();
+            update.store(cx, &self.idle, cutoff, may_defer, &context)?;
             Ok(Outcome::Stored(result))
         });
         if !matches!(result, Ok(Ok(_))) {

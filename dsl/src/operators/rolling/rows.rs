@@ -240,6 +240,7 @@ impl Rows {
         }
     }
 
+    /// Reads a page. A page is missing only if its key has expired, and a crash came before the head row was deleted.
     #[inline]
     pub(super) fn page(&mut self, log_kind: LogKind, number: u64) -> Result<Option<Rc<[u8]>>> {
         match self.pages.find(Pages::id(log_kind, number)) {

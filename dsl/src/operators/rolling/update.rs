@@ -227,7 +227,8 @@ impl Update {
         &mut self,
         cx: &TaskContext,
         idle_keys: &IdleKeys,
-        (cutoff, may_defer): (i64, bool),
+        cutoff: i64,
+        may_defer: bool,
         context: &dyn UpdateContext,
     ) -> Result<()> {
         let time = context.timestamp();

@@ -207,10 +207,10 @@ impl HorizonTracker {
         };
         // Markers announce a new time sooner than a report.
         let announces = self.max_seen_ms > known_ms && progress.replaces_markers();
-        progress.follow_upstream(&self.upstream);
+        progress.pass_on_skips(&self.upstream);
         progress.exchange(admin, &self.layout, is_regular || announces, now);
         if is_regular {
-            progress.follow_readers(&self.layout, now.elapsed);
+            progress.publish_readers(&self.layout, now.elapsed);
         }
         if progress.has_unchecked_reports() && now.elapsed >= self.promises_at {
             let is_short = self.max_delay.is_short();
@@ -221,7 +221,7 @@ impl HorizonTracker {
             };
             self.promises_at = now.elapsed
                 + match progress
-                    .follow_promises(&self.layout, ends, now.elapsed)
+                    .apply_promises(&self.layout, ends, now.elapsed)
                     .inspect_err(warn)
                 {
                     Ok(false) => Duration::ZERO,
@@ -396,10 +396,10 @@ impl HorizonTracker {
                         .filter_map(|o| time_seen(&o.metadata))
                         .for_each(|time| self.shared.observe_time(time, wall_ms));
                     self.warn_of_unread_unordered_topics(&offsets);
-                    self.follow_warm_start(&offsets);
+                    self.update_warm_start(&offsets);
                     self.progress
                         .iter_mut()
-                        .for_each(|progress| progress.follow_offsets(&offsets));
+                        .for_each(|progress| progress.note_offsets(&offsets));
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -421,7 +421,7 @@ impl HorizonTracker {
     }
 
     /// Ends the warm start once all tasks of the application have processed their history. A query may need any task.
-    fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
+    fn update_warm_start(&self, committed: &[OffsetToCommit]) {
         if !self.state.awaits_history() {
             return;
         }

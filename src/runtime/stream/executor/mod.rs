@@ -46,8 +46,6 @@ pub(super) struct TaskExecutor {
     /// The task at which the last round ran out of time.
     interrupted_task: Option<TaskId>,
     next_round: Duration,
-    /// Whether the current round may skip tasks without work.
-    allows_sleep: bool,
     caches: CacheBudget,
     interleaving: Interleaving,
     markers_sent_at: Duration,
@@ -67,7 +65,6 @@ impl TaskExecutor {
             output,
             interrupted_task: None,
             next_round: Duration::ZERO,
-            allows_sleep: false,
             caches: CacheBudget::new(&cx.config, cx.clock.clone()),
             interleaving,
             markers_sent_at: Duration::ZERO,
@@ -96,12 +93,10 @@ impl TaskExecutor {
         now.elapsed < self.next_round
     }
 
-    fn begin_round(&mut self, manager: &mut TaskManager, now: Now) {
+    fn begin_round(&mut self, manager: &mut TaskManager, now: Now, allows_sleep: bool) {
         self.output.wall_ms.set(now.wall_ms);
-        // The end of a bounded run and preparations create work without input.
-        self.allows_sleep = self.cx.stop.finished_stages() == 0 && !manager.has_preparations();
         for task in manager.running_mut() {
-            if !self.allows_sleep || !task.is_asleep() {
+            if !allows_sleep || !task.is_asleep() {
                 task.wake(now.elapsed);
             }
             // After a pause, the previous round's clock would make current records seem to be from the future.
@@ -133,7 +128,9 @@ impl TaskExecutor {
         // Each interleaved sub-topology runs a separate `Round`, so divide the record limit among all rounds.
         let remaining_records = remaining_records.div_ceil(1 + self.interleaving.groups());
         let bounds = (round::length(length, tasks), remaining_records);
-        self.begin_round(manager, now);
+        // The end of a bounded run and preparations create work without input.
+        let allows_sleep = self.cx.stop.finished_stages() == 0 && !manager.has_preparations();
+        self.begin_round(manager, now, allows_sleep);
         let (interleaved, now) = self.process_interleaved(manager, now, bounds, &mut work)?;
         let cx = Rc::clone(&self.cx);
         let mut round = Round::new(&*cx.clock, &cx.stop, now, bounds);
@@ -177,7 +174,7 @@ impl TaskExecutor {
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;
-                } else if self.allows_sleep {
+                } else if allows_sleep {
                     task.sleep_if_idle(now.elapsed);
                 }
             }

@@ -57,7 +57,7 @@ impl TaskExecutor {
     }
 
     /// Passes the role of a version to its tasks. Returns whether one has taken a step.
-    fn follow_role(&self, manager: &mut TaskManager, now: Now) -> Result<bool> {
+    fn pass_on_role(&self, manager: &mut TaskManager, now: Now) -> Result<bool> {
         let Some(instruction) = self.cx.role.as_ref().map(|role| role.instruction()) else {
             return Ok(false);
         };
@@ -116,7 +116,7 @@ impl TaskExecutor {
             task.end_scans(consumer)?;
             let has_promises = reports
                 .as_ref()
-                .is_some_and(|reports| task.follow_reports(&reports.promises));
+                .is_some_and(|reports| task.apply_reports(&reports.promises));
             let is_ready = horizon.apply(task, shared, config.buffered_records, now)? || has_promises;
             work.made_progress |= is_ready && !self.cx.stop.is_paused();
             let completed_ms = horizon.completed_ms(task, shared, now);
@@ -136,7 +136,7 @@ impl TaskExecutor {
         if !manager.running().any(Task::is_dirty) || is_injected("OutputTimeBeforeCommit") {
             shared.set_completed(self.cx.index, &self.completed);
         }
-        work.made_progress |= self.follow_role(manager, now)?;
+        work.made_progress |= self.pass_on_role(manager, now)?;
         work.wake_by(now.elapsed + MARKER_INTERVAL);
         Ok(publishes.then(|| now.elapsed + PUBLISH_WITHIN))
     }

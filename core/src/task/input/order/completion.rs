@@ -51,7 +51,7 @@ impl Inputs {
             let needs_lookup = source.check_idleness(check, now.elapsed);
             let end_of = |horizon: &Horizon| Some((horizon.time, *horizon.ends.get(&input.partition)?));
             if let Some((horizon, position)) = horizons.iter().find_map(end_of).zip(input.position) {
-                source.follow(horizon, position);
+                source.apply_horizon(horizon, position);
             }
             (source.bound(input.position).time(), source.time, needs_lookup)
         };

@@ -38,8 +38,8 @@ impl InputOrder {
     }
 
     /// Returns whether the source has `Consumed::written_by`.
-    pub(in crate::task::input) fn follows_writer(&self) -> bool {
-        matches!(self, Self::Source(source) if source.follows_writer)
+    pub(in crate::task::input) fn has_written_by(&self) -> bool {
+        matches!(self, Self::Source(source) if source.has_written_by)
     }
 
     pub(super) fn idle_time(&mut self) -> i64 {

@@ -210,7 +210,7 @@ impl Merge {
     }
 
     /// Adopts the reported promises whose end offset has been reached. Returns whether there were any.
-    pub(super) fn follow(&mut self, newest: &ReportedPromises) -> bool {
+    pub(super) fn adopt_reported(&mut self, newest: &ReportedPromises) -> bool {
         if Arc::ptr_eq(&self.adopted_promises, &newest.promises) || !self.is_ready() {
             return false;
         }

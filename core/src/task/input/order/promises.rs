@@ -71,7 +71,7 @@ impl TaskOrder {
         mut on_idle_time: impl FnMut(SourceIndex, i64),
     ) -> Result<bool> {
         for input in &mut *inputs {
-            input.follow_horizon(horizon, now.wall_ms);
+            input.apply_horizon(horizon, now.wall_ms);
             input.log_warnings(&ops.name);
         }
         self.max_trusted_ms = self.max_trusted_ms.and(Some(now.wall_ms));
@@ -251,7 +251,7 @@ impl Input {
         source.check_idleness(check, now)
     }
 
-    fn follow_horizon(&mut self, horizon: &Horizon, wall_ms: i64) {
+    fn apply_horizon(&mut self, horizon: &Horizon, wall_ms: i64) {
         match &mut self.order {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
@@ -263,7 +263,7 @@ impl Input {
                     .zip(self.position)
                     .filter(|_| has_position)
                 {
-                    source.follow((horizon.time, *end), position);
+                    source.apply_horizon((horizon.time, *end), position);
                 }
             }
             InputOrder::Merge(merge) => {
@@ -322,8 +322,8 @@ impl Input {
                 warn(
                     &mut source.late_records.0,
                     Some(source.late_records.1),
-                    Some(delays).filter(|_| !source.follows_writer),
-                    match (source.follows_writer, source.is_own_output) {
+                    Some(delays).filter(|_| !source.has_written_by),
+                    match (source.has_written_by, source.is_own_output) {
                         (true, _) => WRITER_WARNING,
                         (false, true) => OWN_OUTPUT_WARNING,
                         (false, false) => LATE_WARNING,

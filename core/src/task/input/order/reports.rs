@@ -30,7 +30,7 @@ pub type MarkerTargets = BTreeMap<Arc<str>, Vec<i32>>;
 
 impl TaskOrder {
     /// Returns whether a merge with records has new promises.
-    pub(crate) fn follow_reports(
+    pub(crate) fn apply_reports(
         &self,
         inputs: &mut [Input],
         reports: &BTreeMap<TopicPartition, ReportedPromises>,
@@ -40,7 +40,7 @@ impl TaskOrder {
             if let InputOrder::Merge(merge) = &mut input.order
                 && let Some(reported) = reports.get(&input.partition)
             {
-                may_proceed |= merge.follow(reported) && merge.held() > 0;
+                may_proceed |= merge.adopt_reported(reported) && merge.held() > 0;
             }
         }
         may_proceed

@@ -77,7 +77,7 @@ pub(in crate::task::input) struct Source {
     /// Whether the topology itself writes the topic, so that no `max_delay` is long enough.
     pub(super) is_own_output: bool,
     /// Whether the horizon is the progress of the application that writes the topic. Nothing else releases a record then.
-    pub(super) follows_writer: bool,
+    pub(super) has_written_by: bool,
     /// The late records that are not in the metrics yet.
     pub(super) unreported_late_records: u64,
     /// Like `late_records`, for timestamps that are too far ahead.
@@ -147,8 +147,8 @@ impl Source {
         // A history is sorted when it is loaded.
         let is_live = topic.is_some_and(|topic| *topic.name() == input.partition.topic);
         let bound = topic.filter(|_| is_live).and_then(|topic| plan.sort_bound(topic));
-        source.follows_writer = plan.written_by.contains_key(&input.partition.topic);
-        let bound_ms = if source.follows_writer {
+        source.has_written_by = plan.written_by.contains_key(&input.partition.topic);
+        let bound_ms = if source.has_written_by {
             Some(i64::MAX)
         } else {
             bound.map(millis)
@@ -174,7 +174,7 @@ impl Source {
 
     /// Notes whether the partition is active. Returns whether only newer end offsets can show that it is idle.
     pub(super) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
-        if self.follows_writer {
+        if self.has_written_by {
             return false;
         }
         // After a restart, the partition's highest timestamp is unknown until its held records have been read again.
@@ -192,7 +192,7 @@ impl Source {
     }
 
     /// Advances `complete` by a horizon with this `time` and end offset.
-    pub(super) fn follow(&mut self, (mut time, end): (i64, i64), position: i64) {
+    pub(super) fn apply_horizon(&mut self, (mut time, end): (i64, i64), position: i64) {
         let limit = self.seal.until().max(self.complete.reached);
         // Timestamps in seconds advance too, but never reach the others.
         let is_in_seconds = time > YEAR_2001_MS && (YEAR_2001_MS / 1_000..YEAR_2001_MS / 10).contains(&self.newest_ms);
@@ -205,7 +205,7 @@ impl Source {
         .filter(|_| is_behind);
         // The sorter may have taken records since the last check.
         let is_active = self.activity.is_active || (self.activity.has_timely_record && !is_in_seconds);
-        if is_active && !self.follows_writer && !is_injected("BehindTakenForIdle") {
+        if is_active && !self.has_written_by && !is_injected("BehindTakenForIdle") {
             self.complete.forget_pending();
             time = time.min(self.watermark().saturating_sub(1));
         }
@@ -220,7 +220,7 @@ impl Source {
             let is_full = sorter.held() >= limit as u64 && sorter.restored_position().is_none();
             is_full && (is_reported || !self.complete.is_pending())
         };
-        self.follows_writer && self.sorter.as_deref().is_some_and(is_enough)
+        self.has_written_by && self.sorter.as_deref().is_some_and(is_enough)
     }
 
     /// Returns the lowest time that the partition itself allows for the stamp of a record that has not been read.

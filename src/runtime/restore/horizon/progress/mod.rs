@@ -104,13 +104,13 @@ impl ProgressExchange {
         self.unreported_since.is_some()
     }
 
-    pub(super) fn follow_offsets(&mut self, offsets: &[OffsetToCommit]) {
+    pub(super) fn note_offsets(&mut self, offsets: &[OffsetToCommit]) {
         let position = |offset: &OffsetToCommit| Some((offset.partition.clone(), fetched_below(&offset.metadata)?));
         self.committed_positions = offsets.iter().filter_map(position).collect();
     }
 
     /// Passes on to the readers of the outputs that the inputs have skipped updates.
-    pub(super) fn follow_upstream(&mut self, upstream: &[Upstream]) {
+    pub(super) fn pass_on_skips(&mut self, upstream: &[Upstream]) {
         let skipping = upstream.iter().flat_map(Upstream::skipping_topics);
         self.outputs.skipping_inputs = skipping.cloned().collect();
     }
@@ -248,7 +248,7 @@ impl ProgressExchange {
     }
 
     /// Tells the threads which partitions need markers, and where the slowest readers are.
-    pub(super) fn follow_readers(&mut self, layout: &Layout, now: Duration) {
+    pub(super) fn publish_readers(&mut self, layout: &Layout, now: Duration) {
         self.peers.expire(now);
         let is_overdue = self.unreported_since.is_some_and(|since| now >= since + MARKER_DELAY);
         let (mut markers, mut has_unreported) = (MarkerTargets::new(), false);
@@ -290,7 +290,7 @@ impl ProgressExchange {
     /// Passes the promises on to the threads if they can release a record, and returns whether it did.
     ///
     /// A promise is reported after its commit, so the writer's earlier records are below the `ends` that are looked up now.
-    pub(super) fn follow_promises(
+    pub(super) fn apply_promises(
         &mut self,
         layout: &Layout,
         ends: impl FnOnce(&[TopicPartition]) -> Result<Vec<i64>>,
@@ -333,7 +333,7 @@ impl ProgressExchange {
         Ok(has_changed)
     }
 
-    /// Makes the next call of `follow_promises` cover all partitions, because the instance reads others now.
+    /// Makes the next call of `apply_promises` cover all partitions, because the instance reads others now.
     pub(super) fn on_new_layout(&mut self) {
         (self.refresh_at, self.has_unchecked_reports) = (Duration::ZERO, true);
     }

@@ -167,7 +167,7 @@ impl Upstream {
     }
 
     pub(in crate::runtime::restore::horizon) fn step(&mut self, admin: &mut dyn Admin, now: Duration) {
-        if let Err(error) = self.follow(admin, now) {
+        if let Err(error) = self.refresh(admin, now) {
             (self.roles_reader, self.reports, self.look_up_at) = (None, None, now + BACKOFF);
             self.cause = format!("its progress topic cannot be read or created: {error}");
         }
@@ -184,8 +184,8 @@ impl Upstream {
         }
     }
 
-    fn follow(&mut self, admin: &mut dyn Admin, now: Duration) -> Result<()> {
-        self.follow_roles(now)?;
+    fn refresh(&mut self, admin: &mut dyn Admin, now: Duration) -> Result<()> {
+        self.read_roles(now)?;
         if now >= self.look_up_at {
             self.look_up(admin, now)?;
         }
@@ -262,7 +262,7 @@ impl Upstream {
         }
     }
 
-    fn follow_roles(&mut self, now: Duration) -> Result<()> {
+    fn read_roles(&mut self, now: Duration) -> Result<()> {
         let records = self.roles_reader.as_mut().map(Reader::receive::<Roles>).transpose()?;
         for mut roles in records.into_iter().flatten() {
             // The topic of a later version only names the first, whose topic has the roles.

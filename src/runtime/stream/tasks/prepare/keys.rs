@@ -1,5 +1,5 @@
 //! Converts the stored keys of a task after their encoding has changed, before it processes input or serves queries.
-//! [`KeyMigration`] rewrites the keys. If they now belong to other partitions, `state_move.rs` sends the rows there.
+//! [`KeyMigration`] rewrites the keys. If they now belong to other partitions, `row_move.rs` sends the rows there.
 //!
 //! Rows are written with the task's own producer, so the writes are fenced and reach standby replicas. The flag
 //! `keys_checked` in the offset metadata says that all keys were checked. Later owners then check only a sample.
@@ -71,7 +71,7 @@ impl KeyCheck {
 impl TaskManager {
     /// Returns the preparations for the keys of a newly built task. If there are none, publishes `view` for queries.
     pub(super) fn plan_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Vec<Preparation> {
-        let state_move = self.plan_move(task);
+        let row_move = self.plan_move(task);
         let (topology, application_id, id) = (&self.cx.topology, &self.cx.config.application_id, task.id());
         let keyed_stores_of =
             |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
@@ -92,7 +92,7 @@ impl TaskManager {
             .map(|part| part.id)
             .collect();
         task.keys_checked &= !stores.is_empty();
-        if stores.is_empty() && downstream.is_empty() && state_move.is_none() {
+        if stores.is_empty() && downstream.is_empty() && row_move.is_none() {
             if let Some(view) = view {
                 self.cx.views.publish_active(id, self.link.member, view);
             }
@@ -106,7 +106,7 @@ impl TaskManager {
         };
         let placement = |topic: &str| {
             let count = self.cx.views.partitions(&[topic.to_owned()]);
-            Some((id.partition, count.filter(|_| state_move.is_none())?))
+            Some((id.partition, count.filter(|_| row_move.is_none())?))
         };
         let mut shared = stores.iter().filter(|keys| keys.is_shared);
         let has_shared_rows = shared.any(|keys| keys.repartition_topic().is_some());
@@ -116,8 +116,8 @@ impl TaskManager {
             has_shared_rows,
         };
         let mut queue = Vec::from_iter(needs_check.then_some(Preparation::Keys(check)));
-        match state_move {
-            Some(state_move) => queue.push(state_move),
+        match row_move {
+            Some(row_move) => queue.push(row_move),
             None => queue.extend([Preparation::Publish(view), Preparation::AwaitDownstream(downstream)]),
         }
         queue

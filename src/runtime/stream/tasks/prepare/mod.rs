@@ -10,7 +10,7 @@ mod changelog;
 mod keys;
 mod operators;
 mod queue;
-mod state_move;
+mod row_move;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,7 +51,7 @@ pub(super) struct PreparationState {
     modes: BTreeMap<TaskId, OpenMode>,
     /// The number of attempts to backfill each changelog partition.
     attempts: BTreeMap<TopicPartition, u32>,
-    peers: state_move::PeerOffsets,
+    peers: row_move::PeerOffsets,
 }
 
 impl PreparationState {
