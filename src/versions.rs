@@ -32,7 +32,7 @@ pub use crate::{dsl::stream::Correction, runtime::versions::service::InDoubt};
 /// [`accept_incomplete`](Self::accept_incomplete).
 ///
 /// One instance compares the replies and rows, in memory up to `uncommitted_bytes` and otherwise in temporary files. Wall-clock
-/// timers and punctuations can fire in both versions or in neither. The old version is retired if it cannot follow,
+/// timers and all punctuations can fire in both versions or in neither. The old version is retired if it cannot follow,
 /// because it has a store after an async call without `with_history`.
 ///
 /// ```no_run
