@@ -127,7 +127,7 @@ pub mod internal {
     use crate::runtime::versions::command;
     pub use crate::task::{
         next_due_time,
-        order::{processed_below, stamp_time},
+        order::{processed_below, read_below, stamp_time},
     };
     pub use crate::{
         runtime::versions::{

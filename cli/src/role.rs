@@ -63,7 +63,9 @@ impl Role {
             let own = admin.application(&self.id)?;
             let has_reached = |target: &OffsetToCommit| {
                 (own.committed.get(&target.partition)).is_some_and(|o| {
-                    VersionMarks::of_offset(&o.metadata).has_position() && processed(o) >= processed(target)
+                    // With a longer `sort_within`, the follower holds records that the live version has processed.
+                    let read = internal::read_below(o.offset, &o.metadata);
+                    VersionMarks::of_offset(&o.metadata).has_position() && read >= processed(target)
                 })
             };
             let is_running = own.members.as_ref().is_some_and(|group| !group.members.is_empty());

@@ -9,10 +9,10 @@ use super::{
     plan::{Cut, Plan, retimed_source},
     progress::Progress,
     service::{Follows, InDoubt, Phase, Rows, Service, Switch, Version, rejection},
+    sorted_sources::SortedSources,
     wait::Wait,
 };
 use crate::{
-    clock::millis,
     cluster::TopicPartition,
     dsl::topology::paths::Paths,
     error::Result,
@@ -49,8 +49,7 @@ struct Coordinator<'a> {
     is_prepared: bool,
     /// The offsets that the candidate must reach to count as close.
     targets: BTreeMap<TopicPartition, i64>,
-    /// How often the wait for a sorted partition has been recorded as progress.
-    sorting_waits: i64,
+    sorted: SortedSources,
 }
 
 /// Returns when the promotion has ended.
@@ -65,7 +64,7 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         event_times: EventTimes::new(&b.topology.history_plan().journal.extracted_times),
         is_prepared: false,
         targets: BTreeMap::new(),
-        sorting_waits: 0,
+        sorted: SortedSources::default(),
     };
     let mut waits_since: Option<Wait> = None;
     while !coordinator.log.outcomes.contains_key(&switch.request) {
@@ -137,7 +136,7 @@ impl Coordinator<'_> {
             Phase::Drain => {
                 self.require_drained(&switch)
                     .await
-                    .map_err(|failure| self.explain(&switch, failure))?;
+                    .map_err(|failure| self.drain_failure(&switch, failure))?;
                 self.event_times.compare_recent(&mut self.log, &self.old).await?;
                 self.compare_event_times(&mut switch).await?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();
@@ -192,24 +191,13 @@ impl Coordinator<'_> {
         drained
     }
 
-    /// Names the sorted partition for which a drain waits, if any.
-    fn explain(&self, switch: &Switch, failure: Failure) -> Failure {
-        match (failure, self.awaited_sorting(switch)) {
-            (Failure::Pending(_), Some(TopicPartition { topic, partition })) => pending(&format!(
-                "the sorted source {topic}-{partition} has not reached the time of the switch; if it is quiet, that takes up \
-                 to twice its bound, so repeat the promotion with a longer timeout"
-            )),
-            (failure, _) => failure,
+    /// Returns the cause of an incomplete drain.
+    fn drain_failure(&mut self, switch: &Switch, failure: Failure) -> Failure {
+        let running = &[&self.old, &self.new][usize::from(switch.force.is_some())..];
+        match failure {
+            Failure::Pending(_) => self.sorted.review(&self.log, switch, running).unwrap_or(failure),
+            _ => failure,
         }
-    }
-
-    /// Returns a sorted partition for which a drain waits. A quiet one reaches the clock only after a time without progress.
-    fn awaited_sorting(&self, switch: &Switch) -> Option<&TopicPartition> {
-        let is_due = switch.phase == Phase::Drain && switch.clock <= self.log.timer.now().wall_ms;
-        let mut versions = [&self.old, &self.new]
-            .into_iter()
-            .skip(usize::from(switch.force.is_some()));
-        (versions.find_map(|version| version.sorting_before(&self.log, switch.clock))).filter(|_| is_due)
     }
 
     /// Finds before the pause what only the event times of the versions can show.
@@ -281,13 +269,10 @@ impl Coordinator<'_> {
     }
 
     /// A drain includes the backlog that has been fetched. Records that it is advancing, if so, which keeps all instances
-    /// from cancelling it. The wait for a sorted partition counts too, until a cancellation would no longer reach the caller.
+    /// from cancelling it.
     async fn record_progress(&mut self, request: i64) -> AttemptResult<bool> {
-        let cancelled_ms = self.log.timer.now().wall_ms + millis(phase_timeout(&self.log.service) + PROGRESS_INTERVAL);
-        let switch = (self.log.service.switch.as_ref()).filter(|switch| cancelled_ms < switch.expires_ms);
-        self.sorting_waits += i64::from(switch.is_some_and(|switch| self.awaited_sorting(switch).is_some()));
         let inputs = self.old.inputs.values().chain(self.new.inputs.values());
-        let offsets = inputs.map(|input| input.processed()).sum::<i64>() + self.sorting_waits;
+        let offsets = inputs.map(|input| input.processed()).sum::<i64>() + self.sorted.progress;
         let is_outdated = |switch: &Switch| {
             let is_draining = switch.request == request && switch.phase == Phase::Drain && switch.can_cancel();
             is_draining && switch.drained_offsets < offsets
@@ -343,12 +328,8 @@ impl Coordinator<'_> {
             }
         }
         for (partition, input) in &self.new.inputs {
-            // Without the live version's offset to compare with, a record that waits for other input must not count as lag.
-            let reached = match self.old.inputs.contains_key(partition) {
-                true => input.processed(),
-                false => input.read(),
-            };
-            let lag = self.targets.get(partition).map_or(0, |target| target - reached);
+            // A record that waits for other input, or for a longer bound than the live version's, is no lag.
+            let lag = self.targets.get(partition).map_or(0, |target| target - input.read());
             let behind = match input.marks.has_position() {
                 true if lag <= 0 => continue,
                 true => format!("is {lag} offsets behind in"),

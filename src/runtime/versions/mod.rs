@@ -18,6 +18,7 @@ mod replies;
 pub(crate) mod runner;
 mod scratch;
 pub(crate) mod service;
+mod sorted_sources;
 mod tables;
 mod timers;
 mod wait;

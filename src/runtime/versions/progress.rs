@@ -135,14 +135,6 @@ impl Progress {
         self.inputs.values().map(|input| input.marks.clock_ms)
     }
 
-    /// Returns a sorted source partition that this version reads directly, and whose clock is before `clock`.
-    pub(super) fn sorting_before(&self, log: &Log<'_>, clock: i64) -> Option<&TopicPartition> {
-        let sorted = self.program(log).sorted_sources;
-        let mut inputs = (self.inputs.iter()).filter(|(partition, _)| sorted.contains(&*partition.topic));
-        let found = inputs.find(|(_, input)| !input.marks.follows() && input.marks.clock_ms < clock);
-        found.map(|(partition, _)| partition)
-    }
-
     pub(super) fn finished_until(&self) -> Option<i64> {
         self.inputs
             .values()

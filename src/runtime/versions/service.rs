@@ -157,9 +157,9 @@ pub struct Program {
     /// The outputs that would be `tables`, but come from calls that a follower does not make.
     #[serde(default)]
     pub skipped_tables: Vec<String>,
-    /// The sources with `sort_within` or `written_by`.
+    /// The bound of each source with `sort_within`, and zero for each with `written_by`.
     #[serde(default)]
-    pub sorted_sources: BTreeSet<String>,
+    pub sort_bounds_ms: BTreeMap<String, i64>,
     #[serde(default)]
     pub paths: Option<Paths>,
 }
@@ -228,7 +228,7 @@ pub struct Switch {
     pub phase: Phase,
     /// The generation at which the phase began.
     pub step: i64,
-    /// Rises while a long drain advances: the sum of the offsets of both versions, and of the waits for sorted sources.
+    /// Rises while a long drain advances: the sum of the offsets of both versions, plus the progress of sorted sources.
     pub drained_offsets: i64,
     /// From the drain on: the last event time that belongs to `from`.
     pub clock: i64,

@@ -82,12 +82,30 @@ async fn a_journal_must_keep_the_records_that_wait() {
 }
 
 mod extended {
-    use std::time::Duration;
+    use std::{
+        cell::Cell,
+        time::{Duration, Instant},
+    };
 
     use super::*;
 
     /// Longer than a promotion may be without progress.
     const BOUND: Duration = Duration::from_secs(10);
+
+    async fn promote_within(site: &Site, timeout: Duration) -> Result<Promoted, String> {
+        let cluster = site.cluster.clone();
+        let promoted = tokio::task::spawn_blocking(move || Promotion::of("v2").timeout(timeout).run(&cluster));
+        promoted.await.unwrap().map_err(|error| error.to_string())
+    }
+
+    /// Writes a record for each card every 50 ms, dated `behind_ms` ago, whose value is the number of the round.
+    async fn traffic(site: &Site, topic: &str, behind_ms: i64, rounds: &Cell<i64>) {
+        loop {
+            site.write(topic, CARDS.map(|card| (card, rounds.get(), now_ms() - behind_ms)));
+            rounds.update(|count| count + 1);
+            tokio::time::sleep(millis(50)).await;
+        }
+    }
 
     /// Multiplies each payment by the rate of its card, after a repartition.
     fn converted() -> Topology {
@@ -101,15 +119,8 @@ mod extended {
 
     #[tokio::test]
     async fn records_that_wait_for_a_quiet_table_are_no_lag() {
-        let (site, paid) = (Site::new(2), std::cell::Cell::new(0));
+        let (site, paid) = (Site::new(2), Cell::new(0));
         site.write("labels", CARDS.map(|card| (card, 2, ago(HOUR))));
-        let traffic = async {
-            loop {
-                site.write("payments", CARDS.map(|card| (card, paid.get(), now_ms())));
-                paid.update(|count| count + 1);
-                tokio::time::sleep(millis(50)).await;
-            }
-        };
         let deployments = async {
             let old = site.start(site.first(), converted()).await;
             let new = site.start(site.second(), converted()).await;
@@ -118,11 +129,11 @@ mod extended {
             // The table's clock now stands until it has been idle for the bound.
             site.write("labels", CARDS.map(|card| (card, 2, now_ms())));
             tokio::time::sleep(seconds(1)).await;
-            site.promote("v2").await;
+            promote_within(&site, minutes(1)).await.unwrap();
             (old, new)
         };
         let (_old, new) = tokio::select! {
-            () = traffic => unreachable!(),
+            () = traffic(&site, "payments", 0, &paid) => unreachable!(),
             apps = deployments => apps,
         };
         new.finish(TIMEOUT).await.unwrap();
@@ -135,24 +146,95 @@ mod extended {
     }
 
     #[tokio::test]
-    async fn a_promotion_waits_for_a_partition_that_has_just_gone_quiet_until_its_timeout() {
+    async fn a_promotion_waits_for_a_partition_that_has_just_gone_quiet_if_its_timeout_allows() {
         let (site, first) = (Site::new(2), ago(DAY));
-        let _old = site.up(site.first(), gaps(25)).await;
-        let new = site.up(site.second(), gaps(25)).await;
+        let _old = site.up(site.first(), gaps(15)).await;
+        let new = site.up(site.second(), gaps(15)).await;
         // One partition passes the bound, and the other keeps its records until it has been idle for that long.
         site.write("payments", CARDS.map(|card| (card, 0, first)));
-        site.write("payments", [1_000, 30_000].map(|time| ("a", time, first + time)));
+        site.write("payments", [1_000, 20_000].map(|time| ("a", time, first + time)));
         site.until("there are results", || site.values("decisions", "a").len() == 2)
             .await;
-        let cluster = site.cluster.clone();
-        let hurried = tokio::task::spawn_blocking(move || Promotion::of("v2").timeout(seconds(9)).run(&cluster));
-        assert_says(
-            &hurried.await.unwrap().unwrap_err().to_string(),
-            "with a longer timeout",
-        );
-        site.promote("v2").await;
+        assert_says(&promote_within(&site, seconds(30)).await.unwrap_err(), "can take 30 s");
+        promote_within(&site, minutes(1)).await.unwrap();
         new.finish(TIMEOUT).await.unwrap();
-        assert_eq!(site.values("decisions", "a"), [0, 1_000, 29_000]);
+        assert_eq!(site.values("decisions", "a"), [0, 1_000, 19_000]);
         assert_eq!(site.read("decisions").len(), CARDS.len() + 2);
+    }
+
+    #[tokio::test]
+    async fn a_follower_with_a_longer_bound_is_promoted() {
+        let (site, paid) = (Site::new(2), Cell::new(0));
+        let version = |bound| {
+            exact(|builder| {
+                builder
+                    .stream(Consumed::<String, i64>::from("payments").sort_within(bound))
+                    .to("decisions")
+            })
+        };
+        let deployments = async {
+            let old = site.start(site.first(), version(seconds(1))).await;
+            let new = site.start(site.second(), version(BOUND)).await;
+            tokio::time::sleep(BOUND + seconds(1)).await;
+            promote_within(&site, minutes(1)).await.unwrap();
+            (old, new)
+        };
+        let (_old, new) = tokio::select! {
+            () = traffic(&site, "payments", 0, &paid) => unreachable!(),
+            apps = deployments => apps,
+        };
+        new.finish(TIMEOUT).await.unwrap();
+        for card in CARDS {
+            assert_eq!(site.values("decisions", card), Vec::from_iter(0..paid.get()));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_source_that_cannot_reach_the_switch_does_not_pause_the_service_until_the_timeout() {
+        for is_written_by in [false, true] {
+            let (site, rounds) = (Site::new(2), Cell::new(0));
+            let labels = Consumed::<String, i64>::from("labels");
+            let version = exact(|builder| {
+                builder.stream::<String, i64>("payments").to("decisions");
+                let labels = match is_written_by {
+                    true => labels.written_by("absent"),
+                    false => labels.sort_within(seconds(1)),
+                };
+                builder.stream(labels).to("decisions2");
+            });
+            let deployments = async {
+                let _old = site
+                    .start(
+                        site.first(),
+                        exact(|builder| builder.stream::<String, i64>("payments").to("decisions")),
+                    )
+                    .await;
+                let _new = site.start(site.second(), version).await;
+                site.until("there are results", || !site.read("decisions").is_empty())
+                    .await;
+                let began = Instant::now();
+                let error = promote_within(&site, minutes(2)).await.unwrap_err();
+                assert_says(&error, "the sorted source labels-");
+                assert_says(
+                    &error,
+                    if is_written_by {
+                        "close_when_idle"
+                    } else {
+                        "longer timeout"
+                    },
+                );
+                assert!(began.elapsed() < minutes(1), "{:?}", began.elapsed());
+            };
+            let labels = async {
+                match is_written_by {
+                    true => std::future::pending().await,
+                    false => traffic(&site, "labels", HOUR, &rounds).await,
+                }
+            };
+            tokio::select! {
+                _ = async { tokio::join!(traffic(&site, "payments", 0, &rounds), labels) } => unreachable!(),
+                () = deployments => {}
+            }
+        }
     }
 }

@@ -79,11 +79,8 @@ pub(super) fn describe(
         obstacle: topology.follower_obstacle(),
         expiring_tables,
         skipped_tables,
-        sorted_sources: topology
-            .order_plan()
-            .sort_bounds
-            .keys()
-            .map(ToString::to_string)
+        sort_bounds_ms: (topology.order_plan().sort_bounds.iter())
+            .map(|(topic, bound)| (topic.to_string(), crate::clock::millis(*bound)))
             .collect(),
         paths: Some(topology.paths()),
     })
