@@ -14,30 +14,47 @@ use crate::{
 
 /// As for the rows of other files. It keeps a file without line breaks from filling the memory.
 const MAX_LINE_BYTES: u64 = 8 << 20;
+const JSON_STARTS: [char; 3] = ['{', '[', '"'];
 
-/// Returns whether the first line is a key, a colon and a JSON object. No CSV header or JSON value has that form.
+/// Returns whether the first line is a key, a colon and a JSON object. No JSON value has that form, and only a comment
+/// of a CSV file.
 pub(crate) fn starts_with_keyed_json(path: &Path) -> bool {
-    let is_keyed = |line: String| split_before_object(&line).is_some();
-    // Reading from a pipe would consume its rows.
-    path.is_file() && lines(path).is_ok_and(|mut lines| lines.next().is_some_and(|line| line.is_ok_and(is_keyed)))
+    let is_keyed =
+        |line: String| split_before_json(&line).is_some_and(|(_, value)| value.trim_start().starts_with('{'));
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let is_table = name
+        .split('.')
+        .skip(1)
+        .any(|extension| ["csv", "tsv"].contains(&extension));
+    !is_table
+        && lines(path).is_ok_and(|mut lines| {
+            lines
+                .next()
+                .is_some_and(|line| line.is_ok_and(|(_, line)| is_keyed(line)))
+        })
 }
 
-/// Splits a line such as `user:1:{"a":1}`, whose key may have colons.
-fn split_before_object(line: &str) -> Option<(&str, &str)> {
-    let key = line[..line.find('{')?].trim_end().strip_suffix(':')?;
-    let value = &line[key.len() + 1..];
-    let is_key = !key.contains(['[', '"', ',', ';', '\t', '|']);
-    (is_key && serde_json::from_str::<Value>(value).is_ok()).then_some((key, value))
-}
-
-/// Splits a line at its first `delimiter` outside a leading JSON object or array, which may be its key or its whole value.
-fn split<'a>(line: &'a str, delimiter: &str) -> (&'a str, &'a str) {
+/// Returns the length of the JSON object, array or string at the start of a line, which is its key or its whole value.
+fn leading_json(line: &str) -> Option<usize> {
     let mut values = serde_json::Deserializer::from_str(line).into_iter::<Value>();
-    let starts_with_json = line.trim_start().starts_with(['{', '[']) && matches!(values.next(), Some(Ok(_)));
-    let start = if starts_with_json { values.byte_offset() } else { 0 };
+    (line.trim_start().starts_with(JSON_STARTS) && matches!(values.next(), Some(Ok(_)))).then(|| values.byte_offset())
+}
+
+/// Splits a line at the first colon that precedes a JSON value or the end, so that the key may have colons.
+fn split_before_json(line: &str) -> Option<(&str, &str)> {
+    let start = leading_json(line).unwrap_or(0);
+    let before_value = line[start..].split(JSON_STARTS).next()?;
+    let mut splits = (before_value.match_indices(':')).map(|(at, _)| (&line[..start + at], &line[start + at + 1..]));
+    splits.find(|(_, value)| value.is_empty() || serde_json::from_str::<Value>(value).is_ok())
+}
+
+/// Splits a line at its first `delimiter` outside leading JSON. Returns `None` if that JSON is invalid.
+fn split<'a>(line: &'a str, delimiter: &str) -> Option<(&'a str, &'a str)> {
+    let start = leading_json(line).unwrap_or(0);
     match line[start..].find(delimiter) {
-        Some(at) => (&line[..start + at], &line[start + at + delimiter.len()..]),
-        None => ("", line),
+        Some(_) if start == 0 && line.starts_with("{\"") => None,
+        Some(at) => Some((&line[..start + at], &line[start + at + delimiter.len()..])),
+        None => Some(("", line)),
     }
 }
 
@@ -49,28 +66,55 @@ pub(crate) fn for_each_record(
     mut on_record: impl FnMut(Option<String>, String) -> Result,
 ) -> Result {
     lines(path)?.try_for_each(|line| {
-        let line = line?;
-        let (key, value) = match delimiter {
+        let (number, line) = line?;
+        let parts = match delimiter {
             Some(delimiter) => split(&line, delimiter),
-            None => split_before_object(&line).unwrap_or_else(|| split(&line, ":")),
+            None => split_before_json(&line).or_else(|| split(&line, ":")),
         };
+        let cause = "the line starts with invalid JSON, so the end of its key is unknown; correct it";
+        let (key, value) = parts.ok_or_else(|| bad_line(path, number, cause))?;
         on_record((!key.is_empty()).then(|| key.to_owned()), value.to_owned())
     })
 }
 
-/// Returns the lines that are not empty, without their LF or CRLF.
-fn lines(path: &Path) -> Result<impl Iterator<Item = Result<String>>> {
+/// Reads the argument of `-K`, in which kcat accepts `\t` and `\xNN`.
+pub(crate) fn parse_delimiter(text: &str) -> std::result::Result<String, &'static str> {
+    let code = text
+        .strip_prefix("\\x")
+        .and_then(|hex| u8::from_str_radix(hex, 16).ok());
+    match code.filter(u8::is_ascii) {
+        Some(code) => Ok(char::from(code).to_string()),
+        None if text.is_empty() => Err("the delimiter is empty"),
+        None => Ok(text.replace("\\t", "\t")),
+    }
+}
+
+fn bad_line(path: &Path, number: u64, cause: &str) -> Failure {
+    Failure::new(
+        Exit::Usage,
+        escape(&format!("{}, line {number}: {cause}", path.display())),
+    )
+}
+
+/// Returns the lines that are not empty, with their numbers. Removes line ends, and the byte order marks that `cat` leaves.
+fn lines(path: &Path) -> Result<impl Iterator<Item = Result<(u64, String)>>> {
     let mut text = open_text(path).map_err(|error| Failure::new(Exit::Usage, escape(&error.to_string())))?;
     let lines = (1_u64..).map_while(move |number| {
         let mut line = String::new();
         let cause = match (&mut text).take(MAX_LINE_BYTES).read_line(&mut line) {
             Ok(0) => return None,
             Ok(length) if length as u64 == MAX_LINE_BYTES => "the line is longer than 8 MiB".to_owned(),
-            Ok(_) => return Some(Ok(line.trim_end_matches(['\r', '\n']).to_owned())),
+            Ok(_) => {
+                return Some(Ok((
+                    number,
+                    line.trim_start_matches('\u{feff}')
+                        .trim_end_matches(['\r', '\n'])
+                        .to_owned(),
+                )));
+            }
             Err(error) => format!("cannot read: {error}"),
         };
-        let message = format!("{}, line {number}: {cause}", path.display());
-        Some(Err(Failure::new(Exit::Usage, escape(&message))))
+        Some(Err(bad_line(path, number, &cause)))
     });
-    Ok(lines.filter(|line| !line.as_ref().is_ok_and(String::is_empty)))
+    Ok(lines.filter(|line| !line.as_ref().is_ok_and(|(_, line)| line.is_empty())))
 }

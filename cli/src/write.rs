@@ -1,7 +1,12 @@
 //! The `write` command: sends the rows of a file to a topic.
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+};
 
-use clap::{Args, builder::NonEmptyStringValueParser};
+use clap::Args;
 use millstream::{
     cluster::Cluster,
     prelude::*,
@@ -12,6 +17,7 @@ use millstream_files::{
     flags::{FileFlags, key_warnings},
 };
 use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 use tracing::{Dispatch, dispatcher};
 
 use crate::{
@@ -32,7 +38,7 @@ pub(crate) struct Write {
     /// `key:{...}` lines, as from `kcat -K:`, is sent unchanged.
     file: PathBuf,
     /// Read each line as a key, this text and a value, as kcat does, and send both unchanged.
-    #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = keyed_lines::parse_delimiter)]
     #[arg(conflicts_with_all = ["key", "time", "text", "FileFlags"])]
     key_delimiter: Option<String>,
     /// The column with the key, which is sent as text (default: null keys).
@@ -80,9 +86,11 @@ impl Write {
 
         // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
         // duplicates.
+        let copy = self.copy_of_pipe()?;
+        let path = copy.as_ref().map_or(&*self.file, NamedTempFile::path);
         let (mut rows, mut expired, mut without_key) = (0_u64, 0_u64, 0_u64);
-        let (has_keyed_lines, mut suspect_forms) = (self.has_keyed_lines(), BTreeSet::new());
-        self.for_each_row(now, Pass::Check, |key, _, time| {
+        let (has_keyed_lines, mut suspect_forms) = (self.has_keyed_lines(path), BTreeSet::new());
+        self.for_each_row(path, now, Pass::Check, |key, _, time| {
             // `FileInput` warns of the keys of other files.
             suspect_forms.extend(key.iter().filter(|_| has_keyed_lines).flat_map(|key| key_warnings(key)));
             rows += 1;
@@ -111,28 +119,50 @@ impl Write {
                  need{advice}"
             ))?;
         }
-        self.send(cluster, now, terminal, rows)?;
+        let rows = self.send(cluster, path, now, terminal, rows)?;
         terminal.print(
             || format!("wrote {rows} records to {}\n", self.topic),
             || json!({"topic": self.topic, "written": rows, "beyond_retention": expired, "without_key": without_key}),
         )
     }
 
-    fn send(&self, cluster: &dyn Cluster, now: i64, terminal: &Terminal<'_>, rows: u64) -> Outcome {
+    /// Copies the input to a temporary file if it can be read only once.
+    fn copy_of_pipe(&self) -> Outcome<Option<NamedTempFile>> {
+        if !self.file.metadata().is_ok_and(|file| !file.is_file() && !file.is_dir()) {
+            return Ok(None);
+        }
+        let copy = || {
+            // The name gives the format, and appears in errors.
+            let name = self.file.file_name().unwrap_or_default();
+            let mut copy = NamedTempFile::with_suffix(format!("-{}", name.display()))?;
+            io::copy(&mut File::open(&self.file)?, &mut copy).map(|_| Some(copy))
+        };
+        copy().map_err(|error| {
+            let message = format!(
+                "cannot copy {} to a temporary file: {error}; nothing was written",
+                self.file.display()
+            );
+            Failure::new(Exit::Failed, escape(&message))
+        })
+    }
+
+    /// Returns the number of records that it has sent.
+    fn send(&self, cluster: &dyn Cluster, path: &Path, now: i64, terminal: &Terminal<'_>, rows: u64) -> Outcome<u64> {
         let failed = |error: millstream::Error| Failure::of_client(&error).during("some records may have been written");
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
         let mut writer = writer.map_err(|error| Failure::of_client(&error))?;
-        let bar = terminal.progress("writing", rows);
-        self.for_each_row(now, Pass::Send, |key, value, time| {
+        let (bar, mut sent) = (terminal.progress("writing", rows), 0);
+        self.for_each_row(path, now, Pass::Send, |key, value, time| {
             bar.inc(1);
+            sent += 1;
             writer.send_at(key, value, time).map_err(failed)
         })?;
         bar.finish_and_clear();
-        writer.flush().map_err(failed)
+        writer.flush().map_err(failed).map(|()| sent)
     }
 
-    fn input(&self, now: i64) -> FileInput<Value> {
-        let mut input = self.flags.open::<Value>(&self.file).arrival_order().time(move |_| now);
+    fn input(&self, path: &Path, now: i64) -> FileInput<Value> {
+        let mut input = self.flags.open::<Value>(path).arrival_order().time(move |_| now);
         input = self.key.iter().fold(input, FileInput::key_column);
         input = self.time.iter().fold(input, FileInput::time_column);
         input = self.text.iter().fold(input, FileInput::text_column);
@@ -143,22 +173,23 @@ impl Write {
     }
 
     /// Returns whether the file has the lines of kcat. Those have no columns that a flag could name.
-    fn has_keyed_lines(&self) -> bool {
+    fn has_keyed_lines(&self, path: &Path) -> bool {
         let names_columns = self.key.is_some() || self.time.is_some() || !self.text.is_empty();
-        self.key_delimiter.is_some() || (!names_columns && keyed_lines::starts_with_keyed_json(&self.file))
+        self.key_delimiter.is_some() || (!names_columns && keyed_lines::starts_with_keyed_json(path))
     }
 
     fn for_each_row(
         &self,
+        path: &Path,
         now: i64,
         pass: Pass,
         mut on_row: impl FnMut(Option<String>, String, i64) -> Outcome,
     ) -> Outcome {
-        if self.has_keyed_lines() {
+        if self.has_keyed_lines(path) {
             let delimiter = self.key_delimiter.as_deref();
-            return keyed_lines::for_each_record(&self.file, delimiter, |key, value| on_row(key, value, now));
+            return keyed_lines::for_each_record(path, delimiter, |key, value| on_row(key, value, now));
         }
-        let mut input = self.input(now);
+        let mut input = self.input(path, now);
         let invalid = |message: String| Failure::new(Exit::Usage, escape(&with_flags(&message)));
         loop {
             let row = match pass {
@@ -169,6 +200,13 @@ impl Write {
                 Ok(Some(row)) if row.timestamp < 0 => {
                     return Err(invalid(format!(
                         "{}: Kafka accepts no time before 1970",
+                        input.position()
+                    )));
+                }
+                Ok(Some(row)) if row.value.as_ref().is_some_and(has_json_as_column_name) => {
+                    return Err(invalid(format!(
+                        "{}: the first line was read as a CSV header, but contains JSON; pass -K with the text between \
+                         key and value, or --file-format json-lines",
                         input.position()
                     )));
                 }
@@ -183,6 +221,10 @@ impl Write {
             }
         }
     }
+}
+
+fn has_json_as_column_name(row: &Value) -> bool {
+    (row.as_object()).is_some_and(|columns| columns.keys().any(|name| name.contains("{\"")))
 }
 
 /// Replaces the methods of `FileInput` that an error names with the flags of this command.

@@ -155,6 +155,53 @@ fn write_does_not_split_a_line_of_kcat_inside_json() {
 }
 
 #[test]
+fn write_finds_the_key_of_each_line_of_kcat() {
+    let folder = tempfile::tempdir().unwrap();
+    let keys = [r#"{"id":1}"#, "[1,2]", r#""a:b""#, "Doe, John", "user:1"];
+    let recognized = keys.map(|key| (key, ":", vec![]));
+    for (key, delimiter, flags) in recognized.into_iter().chain([("a:b", "\t", vec!["-K", "\\t"])]) {
+        let mut values = ["{}", "", "[1]", "null", r#""x:y""#];
+        let text = String::from_iter(values.map(|value| format!("\u{feff}{key}{delimiter}{value}\n")));
+        let (cluster, file) = (cluster(), write_file(&folder, "a.txt", &text));
+        succeed(&cluster, &[vec!["write", "lines", &file], flags].concat());
+        values.sort_unstable();
+        assert_eq!(
+            records(&cluster),
+            values.map(|value| (Some(key.to_owned()), value.to_owned()))
+        );
+    }
+}
+
+#[test]
+fn write_rejects_json_that_it_would_cut_or_take_for_a_header() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    for (text, cause) in [
+        ("a:{}\n{\"n\":NaN}\n", "line 2: the line starts with invalid JSON"),
+        ("a|{\"n\":1}\nb|{\"n\":2}\n", "pass -K"),
+        ("{\"n\":1}\n{\"n\":2}\n", "--file-format json-lines"),
+    ] {
+        let failure = fail(&cluster, &["write", "lines", &write_file(&folder, "a.txt", text)]);
+        assert!(failure.message.contains(cause), "{failure}");
+    }
+    assert_eq!(records(&cluster), []);
+}
+
+#[cfg(unix)]
+#[test]
+fn write_sends_the_rows_of_a_pipe() {
+    use std::{io::Write, os::fd::AsRawFd};
+
+    let (cluster, (reader, mut writer)) = (cluster(), std::io::pipe().unwrap());
+    writer.write_all(b"ann:1\n").unwrap();
+    drop(writer);
+    succeed(
+        &cluster,
+        &["write", "lines", &format!("/dev/fd/{}", reader.as_raw_fd()), "-K:"],
+    );
+    assert_eq!(records(&cluster), [(Some("ann".to_owned()), "1".to_owned())]);
+}
+
+#[test]
 fn write_sends_no_line_of_kcat_if_one_is_unreadable() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     let file = write_file(&folder, "a.txt", "");
