@@ -14,7 +14,7 @@ use crate::{
 
 /// As for the rows of other files. It keeps a file without line breaks from filling the memory.
 const MAX_LINE_BYTES: u64 = 8 << 20;
-const JSON_STARTS: [char; 3] = ['{', '[', '"'];
+const MAX_KEY_COLONS: usize = 64;
 
 /// Returns whether the first line is a key, a colon and a JSON object. No JSON value has that form, and only a comment
 /// of a CSV file.
@@ -37,14 +37,19 @@ pub(crate) fn starts_with_keyed_json(path: &Path) -> bool {
 /// Returns the length of the JSON object, array or string at the start of a line, which is its key or its whole value.
 fn leading_json(line: &str) -> Option<usize> {
     let mut values = serde_json::Deserializer::from_str(line).into_iter::<Value>();
-    (line.trim_start().starts_with(JSON_STARTS) && matches!(values.next(), Some(Ok(_)))).then(|| values.byte_offset())
+    (line.trim_start().starts_with(['{', '[', '"']) && matches!(values.next(), Some(Ok(_))))
+        .then(|| values.byte_offset())
 }
 
 /// Splits a line at the first colon that precedes a JSON value or the end, so that the key may have colons.
 fn split_before_json(line: &str) -> Option<(&str, &str)> {
     let start = leading_json(line).unwrap_or(0);
-    let before_value = line[start..].split(JSON_STARTS).next()?;
-    let mut splits = (before_value.match_indices(':')).map(|(at, _)| (&line[..start + at], &line[start + at + 1..]));
+    // A colon after a quote is inside the value, and a key has only a few.
+    let before_value = line[start..].split('"').next()?;
+    let mut splits = before_value
+        .match_indices(':')
+        .take(MAX_KEY_COLONS)
+        .map(|(at, _)| (&line[..start + at], &line[start + at + 1..]));
     splits.find(|(_, value)| value.is_empty() || serde_json::from_str::<Value>(value).is_ok())
 }
 
@@ -69,9 +74,10 @@ pub(crate) fn for_each_record(
         let (number, line) = line?;
         let parts = match delimiter {
             Some(delimiter) => split(&line, delimiter),
-            None => split_before_json(&line).or_else(|| split(&line, ":")),
+            None => split_before_json(&line)
+                .or_else(|| split(&line, ":").filter(|(key, value)| key.is_empty() || !value.contains("{\""))),
         };
-        let cause = "the line starts with invalid JSON, so the end of its key is unknown; correct it";
+        let cause = "the line has invalid JSON, so the end of its key is unknown; correct it";
         let (key, value) = parts.ok_or_else(|| bad_line(path, number, cause))?;
         on_record((!key.is_empty()).then(|| key.to_owned()), value.to_owned())
     })
@@ -117,4 +123,24 @@ fn lines(path: &Path) -> Result<impl Iterator<Item = Result<(u64, String)>>> {
         Some(Err(bad_line(path, number, &cause)))
     });
     Ok(lines.filter(|line| !line.as_ref().is_ok_and(|(_, line)| line.is_empty())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tries every line of up to five of these parts.
+    #[test]
+    fn a_split_loses_no_text() {
+        let parts = ["", ":", "{", "}", "[", "]", "\"", "\\", "é", " ", "1", "{\"a\":1}"];
+        for number in 0..parts.len().pow(5) {
+            let line = String::from_iter((0..5).map(|place| parts[number / parts.len().pow(place) % parts.len()]));
+            for (key, value) in split_before_json(&line).into_iter().chain(split(&line, ":")) {
+                assert!(
+                    format!("{key}:{value}") == line || (key.is_empty() && value == line),
+                    "{line}"
+                );
+            }
+        }
+    }
 }

@@ -157,7 +157,7 @@ fn write_does_not_split_a_line_of_kcat_inside_json() {
 #[test]
 fn write_finds_the_key_of_each_line_of_kcat() {
     let folder = tempfile::tempdir().unwrap();
-    let keys = [r#"{"id":1}"#, "[1,2]", r#""a:b""#, "Doe, John", "user:1"];
+    let keys = [r#"{"id":1}"#, "[1,2]", r#""a:b""#, "Doe, John", "user:1", "{ann}:cart"];
     let recognized = keys.map(|key| (key, ":", vec![]));
     for (key, delimiter, flags) in recognized.into_iter().chain([("a:b", "\t", vec!["-K", "\\t"])]) {
         let mut values = ["{}", "", "[1]", "null", r#""x:y""#];
@@ -176,7 +176,8 @@ fn write_finds_the_key_of_each_line_of_kcat() {
 fn write_rejects_json_that_it_would_cut_or_take_for_a_header() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     for (text, cause) in [
-        ("a:{}\n{\"n\":NaN}\n", "line 2: the line starts with invalid JSON"),
+        ("a:{}\n{\"n\":NaN}\n", "line 2: the line has invalid JSON"),
+        ("a:{}\nuser:7:{\"n\":\n", "line 2: the line has invalid JSON"),
         ("a|{\"n\":1}\nb|{\"n\":2}\n", "pass -K"),
         ("{\"n\":1}\n{\"n\":2}\n", "--file-format json-lines"),
     ] {

@@ -40,6 +40,10 @@ impl CsvSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
         let mut text = Text::open(path)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
+        if dialect.has_titles {
+            let (path, header_line) = (path.display(), dialect.header_line);
+            tracing::warn!(%path, header_line, "the lines above the header are skipped; set `header_line` to confirm or correct that");
+        }
         let mut records = Records::with_separator(text.reader, dialect.separator, settings.quoting);
         let (names, max_width) = match &settings.column_names {
             Some(names) => {

@@ -26,6 +26,8 @@ pub(super) struct Dialect {
     pub(super) header_line: u64,
     /// True if the detected header may really be the first data row of a file without a header.
     pub(super) header_may_be_data: bool,
+    /// Whether detection has skipped text above the header.
+    pub(super) has_titles: bool,
     pub(super) notations: Vec<Notation>,
 }
 
@@ -75,6 +77,10 @@ impl Dialect {
                     continue;
                 }
                 let (below, width) = (&rows[index + 1..], header.fields.len());
+                if matching_names == 0 && settings.delimiter.is_none() && has_other_delimiter(header, below, delimiter)
+                {
+                    continue;
+                }
                 let fitting = below
                     .iter()
                     .filter(|row| row.width >= width && row.fields.len() <= header.width);
@@ -108,6 +114,7 @@ impl Dialect {
             separator,
             header_line: header.line,
             header_may_be_data: !expected.is_empty() && !is_certain,
+            has_titles: rows[..index].iter().any(|row| !row.fields[0].starts_with("sep=")),
             notations: notations(below, header.width, separator.delimiter, settings),
         })
     }
@@ -135,6 +142,7 @@ impl Dialect {
                     separator,
                     header_line,
                     header_may_be_data: false,
+                    has_titles: false,
                     notations: notations(&rows, width, separator.delimiter, settings),
                 })
             }
@@ -242,6 +250,14 @@ fn is_unsplit_data(row: &SampleRow) -> bool {
     parts.any(|part| FieldKind::classify(part) == FieldKind::NumberOrTime)
 }
 
+/// Returns whether a header with one field has another delimiter, as a row below does. Then the file has several columns,
+/// even if most rows lack some.
+fn has_other_delimiter(header: &SampleRow, below: &[SampleRow], delimiter: u8) -> bool {
+    let has = |row: &SampleRow, other: u8| matches!(&row.fields[..], [field] if field.contains(char::from(other)));
+    (DELIMITERS.into_iter())
+        .any(|other| other != delimiter && has(header, other) && below.iter().any(|row| has(row, other)))
+}
+
 /// Returns the columns in which a row has a number or a time.
 fn numeric_columns(row: &SampleRow) -> Vec<usize> {
     (0..row.fields.len())
@@ -249,8 +265,8 @@ fn numeric_columns(row: &SampleRow) -> Vec<usize> {
         .collect()
 }
 
-/// Fails if a row above the header has numbers and times in the same columns as the data. Such a row is probably data,
-/// and would otherwise be skipped as a title.
+/// Fails if a row above the header has numbers and times in the same columns as the data, or follows an earlier header with
+/// some of the same names. Such a row is probably data, and would otherwise be skipped as a title.
 fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) -> Result<(), Problem> {
     let data_values: Vec<_> = below.iter().map(numeric_columns).collect();
     let is_data = |row: &&SampleRow| {
@@ -261,7 +277,10 @@ fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) ->
         };
         is_like_data && !values.is_empty()
     };
-    match above.iter().find(is_data) {
+    let is_known = |name: &String| header.fields.iter().any(|field| same_name(field, name));
+    let is_earlier_header = |row: &SampleRow| row.fields.len() > 1 && row.fields.iter().all(is_known);
+    let after_earlier_header = above.iter().skip_while(|row| !is_earlier_header(row)).nth(1);
+    match after_earlier_header.or(above.iter().find(is_data)) {
         Some(row) => Err(Problem::setting(
             format!(
                 "line {} looks like data, but is above the header in line {}",

@@ -65,6 +65,18 @@ fn every_dialect_gives_the_rows_of_the_clean_file() {
 }
 
 #[test]
+fn rows_of_another_width_do_not_hide_the_header() {
+    let folder = Folder::new();
+    let open = |text: &str| FileInput::<Value>::open(folder.file("p.csv", text)).time(|_| 0);
+    assert_fails(
+        open("k,v\na,1\nk,v,w\nc,3,x\nd,4,y\n"),
+        &["line 2 looks like data", "line 3"],
+    );
+    assert_eq!(read(open("name,city,country\nann,Paris\nbob,Rome\n")).bad.len(), 2);
+    assert_eq!(values(open("notes; all\nfirst\nsecond\nthird\n")).len(), 3);
+}
+
+#[test]
 fn json_lines_are_converted_like_csv() {
     let text = "\u{feff}{\"Card ID\":\"007\",\"AT\":1741084200,\"amount\":\"1234.5\",\"other\":[1]}\r\n\r\n\
         {\"note\":\"\\u00e9😀\\nb\",\"amount\":0.25,\"at\":\"2025-03-04 11:30:01+01:00\",\"card_id\":8}";

@@ -78,6 +78,19 @@ fn every_form_of_a_rounded_key_is_rejected_unless_keys_are_floats() {
 }
 
 #[test]
+fn skipped_lines_above_the_header_cause_a_warning() {
+    let folder = Folder::new();
+    for (above, warnings) in [("", 0), ("sep=,\n", 0), ("Payments\n", 1)] {
+        folder.put("p.csv", format!("{above}card,at,amount\nann,0,1\n"));
+        let log = fs::File::create(folder.path("log")).unwrap();
+        let log = tracing_subscriber::fmt().with_writer(log).finish();
+        tracing::subscriber::with_default(log, || read(folder.open("p.csv"), line).unwrap());
+        let log = fs::read_to_string(folder.path("log")).unwrap();
+        assert_eq!(log.matches("above the header").count(), warnings, "{log}");
+    }
+}
+
+#[test]
 fn integer_keys_with_a_fraction_cause_one_warning() {
     let folder = Folder::new();
     folder.put("p.csv", "card,at,amount\n17850.0,0,1\n17851.0,0,1\n");
