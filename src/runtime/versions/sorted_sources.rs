@@ -51,8 +51,24 @@ impl SortedSources {
                 failure = failure.or_else(|| Some(pending(&message())));
             }
         }
-        failure
+        failure.or_else(|| unsorted_follower(log, switch, versions.last()?))
     }
+}
+
+/// A follower that does not sort has already processed records that the live version still holds.
+fn unsorted_follower(log: &Log<'_>, switch: &Switch, new: &Progress) -> Option<Failure> {
+    let (live, own) = (&log.service.versions.get(&switch.from)?.program, new.program(log));
+    let is_unsorted = |topic: &&String| own.sources.contains(*topic) && !own.sort_bounds_ms.contains_key(*topic);
+    let topic = live.sort_bounds_ms.keys().find(is_unsorted)?;
+    new.inputs
+        .values()
+        .any(|input| input.marks.step < switch.step)
+        .then(|| {
+            pending(&format!(
+                "{} has not drained; {} sorts {topic}, so its follower needs written_by or sort_within too, if only with zero",
+                switch.to, switch.from
+            ))
+        })
 }
 
 fn describe(partition: &TopicPartition, clock_ms: i64, switch_ms: i64, bound_ms: i64) -> String {
