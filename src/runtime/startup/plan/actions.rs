@@ -10,7 +10,8 @@ use crate::{
 };
 
 pub(in crate::runtime::startup) enum Action {
-    /// Creates missing topics before anything else is written, so that a refused setting changes nothing.
+    /// Creates missing topics before anything else is written, so that a refused setting changes nothing. Only the
+    /// changelog of a returning operator follows `CorrectOffsets`.
     CreateTopics(Vec<Topic>),
     /// Repairs harmful settings. This follows the manifest, if that must remember what they may have removed.
     RepairTopics {

@@ -65,9 +65,19 @@ pub(super) fn correct_offsets(review: &Review<'_>, plan: &mut Plan) -> Known<Off
         let error = error.advised("stop all instances, then start this version");
         plan.wait.get_or_insert((error, cx.config.startup_timeout));
     }
+    // Once such a changelog exists, neither a retry nor another instance would correct the offsets.
+    let mut changelogs = Vec::new();
+    plan.actions.retain_mut(|action| {
+        let Action::CreateTopics(topics) = action else {
+            return true;
+        };
+        changelogs.extend(topics.extract_if(.., |topic| discarded.iter().any(|(_, name)| name == topic.name())));
+        !topics.is_empty()
+    });
     plan.actions.push(Action::CorrectOffsets {
         found: offsets.clone(),
         corrected: corrected.clone(),
     });
+    (plan.actions).extend((!changelogs.is_empty()).then_some(Action::CreateTopics(changelogs)));
     Ok(corrected)
 }
