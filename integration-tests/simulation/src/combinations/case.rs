@@ -83,10 +83,11 @@ impl Case<'_> {
         // A simulation ends without waiting for work that the wall clock triggers. A long final wait is expensive, so
         // the first attempt waits briefly at most. If it fails, it is repeated with `LONG_WAIT` to confirm the failure.
         let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
-        // A task recomputes its top-N lists on a wall-clock schedule in two cases: after N has changed, and after the
-        // state has moved while some lists were not yet acknowledged. The simulation must wait for the lists.
+        // A task recomputes its top-N lists on a wall-clock schedule in two cases: after N has changed, and after a
+        // crash or a move of the state while some lists were not yet acknowledged. The simulation must wait for the lists.
         let may_rank_again = (self.plan.change.is_some() && self.plan.contract == Contract::Backfill)
-            || (self.plan.grows_to.is_some() && !self.plan.exactly_once);
+            || (self.plan.grows_to.is_some() && !self.plan.exactly_once)
+            || self.plan.contract == Contract::Convergence;
         let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {
             let outcome = attempt(LONG_WAIT)?;
             match self.plan.closes_when_idle {

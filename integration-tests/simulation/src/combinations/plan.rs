@@ -409,6 +409,8 @@ pub(super) struct Plan {
     /// A store beside the path to the output, which a deployment discards.
     pub(super) counter: Option<Counter>,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
+    /// Whether it runs as a version of a service.
+    pub(super) has_journal: bool,
     pub(super) ingress: super::ingress::Ingress,
     /// Set if the topology is built with `StreamsBuilder::exact`.
     pub(super) exact: Option<super::exact::Exact>,

@@ -516,6 +516,21 @@ fn enabled_ordering_reaches_a_timestamp_that_is_ahead_of_the_wall_clock() {
 }
 
 #[test]
+fn a_discarded_store_returns_although_its_first_start_is_interrupted() {
+    run_without_failure(3_985_729_651_718..3_985_729_651_719);
+}
+
+#[test]
+fn a_simulation_waits_for_the_lists_that_a_task_sends_again_after_a_crash() {
+    run_without_failure(3_573_412_792_705..3_573_412_792_706);
+}
+
+#[test]
+fn a_journal_puts_a_topic_that_is_only_copied_on_the_clock() {
+    run_without_failure(4_294_967_298_374..4_294_967_298_375);
+}
+
+#[test]
 fn a_simulation_ends_despite_endless_markers_or_a_source_with_a_slow_clock() {
     for seed in [7_696_581_395_076, 8_796_093_025_365, 8_796_093_023_559] {
         run_without_failure(seed..seed + 1);

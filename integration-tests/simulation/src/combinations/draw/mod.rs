@@ -203,6 +203,7 @@ impl<'a> Generator<'a> {
             earlier_nodes: None,
             change: None,
             grows_to: None,
+            has_journal: false,
             branch: Vec::new(),
             shifts_names: false,
             encoding: None,

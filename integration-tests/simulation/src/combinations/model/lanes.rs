@@ -98,7 +98,7 @@ pub(super) fn is_off_clock(plan: &Plan, source: usize) -> bool {
     };
     let mut downstream = (source..plan.nodes.len()).filter(|n| plan.upstream(*n).contains(&source));
     let is_plain = !plan.producers(source).is_repartitioned && !plan.is_ordered_by_sorting(source);
-    is_plain && plan.accepts(Risk::OutputOrder) && downstream.all(is_alone)
+    is_plain && !plan.has_journal && plan.accepts(Risk::OutputOrder) && downstream.all(is_alone)
 }
 
 fn has_store(op: Op) -> bool {

@@ -21,7 +21,10 @@ type Both<'a> = [(&'a Plan, &'a Results); 2];
 /// Returns two accepted plans that read the same topics. `draw_first` draws a candidate for the first.
 pub(super) fn plans(draw: &mut SeedRng, draw_first: impl Fn(&mut SeedRng) -> Plan) -> [(Plan, Results); 2] {
     // The mode `exact` reports a plan that no edit can help.
-    let accepted = |mut plan: Plan| edit_until_accepted(&mut plan).ok().map(|results| (plan, results));
+    let accepted = |mut plan: Plan| {
+        plan.has_journal = true;
+        edit_until_accepted(&mut plan).ok().map(|results| (plan, results))
+    };
     let globals = |plan: &Plan| {
         BTreeSet::from_iter((0..plan.nodes.len()).filter(|n| matches!(plan.nodes[*n].op, Op::GlobalJoin { .. })))
     };
