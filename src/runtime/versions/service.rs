@@ -47,7 +47,7 @@ pub struct Version {
     pub program: Program,
     /// What its first start has found, by source topic.
     pub origins: BTreeMap<String, Origin>,
-    /// By output table. See [`rows_of`](Self::rows_of).
+    /// By output table. Read it with `rows_of`.
     #[serde(default)]
     pub rows: BTreeMap<String, Rows>,
     /// See [`Instruction::written_until`].
