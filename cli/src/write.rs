@@ -57,6 +57,13 @@ pub(crate) struct Write {
     flags: FileFlags,
 }
 
+/// The file to read, which for a pipe is a copy.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    path: &'a Path,
+    has_keyed_lines: bool,
+}
+
 /// The file is read twice, and its warnings are logged the first time.
 #[derive(Clone, Copy)]
 enum Pass {
@@ -90,7 +97,8 @@ impl Write {
         let path = copy.as_ref().map_or(&*self.file, NamedTempFile::path);
         let (mut rows, mut expired, mut without_key) = (0_u64, 0_u64, 0_u64);
         let (has_keyed_lines, mut suspect_forms) = (self.has_keyed_lines(path), BTreeSet::new());
-        self.for_each_row(path, now, Pass::Check, |key, _, time| {
+        let source = Source { path, has_keyed_lines };
+        self.for_each_row(source, now, Pass::Check, |key, _, time| {
             // `FileInput` warns of the keys of other files.
             suspect_forms.extend(key.iter().filter(|_| has_keyed_lines).flat_map(|key| key_warnings(key)));
             rows += 1;
@@ -119,7 +127,7 @@ impl Write {
                  need{advice}"
             ))?;
         }
-        let rows = self.send(cluster, path, now, terminal, rows)?;
+        let rows = self.send(cluster, source, now, terminal, rows)?;
         terminal.print(
             || format!("wrote {rows} records to {}\n", self.topic),
             || json!({"topic": self.topic, "written": rows, "beyond_retention": expired, "without_key": without_key}),
@@ -147,12 +155,19 @@ impl Write {
     }
 
     /// Returns the number of records that it has sent.
-    fn send(&self, cluster: &dyn Cluster, path: &Path, now: i64, terminal: &Terminal<'_>, rows: u64) -> Outcome<u64> {
+    fn send(
+        &self,
+        cluster: &dyn Cluster,
+        source: Source<'_>,
+        now: i64,
+        terminal: &Terminal<'_>,
+        rows: u64,
+    ) -> Outcome<u64> {
         let failed = |error: millstream::Error| Failure::of_client(&error).during("some records may have been written");
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
         let mut writer = writer.map_err(|error| Failure::of_client(&error))?;
         let (bar, mut sent) = (terminal.progress("writing", rows), 0);
-        self.for_each_row(path, now, Pass::Send, |key, value, time| {
+        self.for_each_row(source, now, Pass::Send, |key, value, time| {
             bar.inc(1);
             sent += 1;
             writer.send_at(key, value, time).map_err(failed)
@@ -180,12 +195,12 @@ impl Write {
 
     fn for_each_row(
         &self,
-        path: &Path,
+        Source { path, has_keyed_lines }: Source<'_>,
         now: i64,
         pass: Pass,
         mut on_row: impl FnMut(Option<String>, String, i64) -> Outcome,
     ) -> Outcome {
-        if self.has_keyed_lines(path) {
+        if has_keyed_lines {
             let delimiter = self.key_delimiter.as_deref();
             return keyed_lines::for_each_record(path, delimiter, |key, value| on_row(key, value, now));
         }

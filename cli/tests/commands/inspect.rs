@@ -16,6 +16,11 @@ fn json(cluster: &MemoryCluster, arguments: &[&str]) -> Value {
     serde_json::from_str(&succeed(cluster, &[&["--json"], arguments].concat())).unwrap()
 }
 
+fn task_count(description: &Value) -> usize {
+    let members = description["members"].as_array().unwrap().iter();
+    members.map(|member| member["tasks"].as_array().unwrap().len()).sum()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_application_is_described_with_its_members_and_topics() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
@@ -25,9 +30,7 @@ async fn a_running_application_is_described_with_its_members_and_topics() {
     let text = succeed(&cluster, &["describe", APP]);
     assert!(text.starts_with("count: streams group, members: "), "{text}");
     let found = json(&cluster, &["describe", APP]);
-    let members = found["members"].as_array().unwrap().iter();
-    let tasks: usize = members.map(|member| member["tasks"].as_array().unwrap().len()).sum();
-    assert_eq!(tasks, 6, "{found}");
+    assert_eq!(task_count(&found), 6, "{found}");
     let roles: Vec<&str> = found["topics"]
         .as_array()
         .unwrap()
@@ -52,9 +55,7 @@ async fn describe_lists_members_of_classic_group() {
     app.until_caught_up(support::TIMEOUT).await.unwrap();
     let found = json(&cluster, &["describe", APP]);
     assert_eq!(found["group"], "classic group");
-    let members = found["members"].as_array().unwrap().iter();
-    let tasks: usize = members.map(|member| member["tasks"].as_array().unwrap().len()).sum();
-    assert_eq!(tasks, 6, "{found}");
+    assert_eq!(task_count(&found), 6, "{found}");
     assert_eq!(fail(&cluster, &["reset", APP, "--yes"]).exit, Exit::Refused);
     app.close(CloseOptions::default()).await.unwrap();
 }

@@ -150,8 +150,12 @@ impl Site {
     }
 
     async fn try_promote(&self, promotion: Promotion) -> Result<Promoted, String> {
+        self.promote_within(promotion, TIMEOUT).await
+    }
+
+    async fn promote_within(&self, promotion: Promotion, timeout: std::time::Duration) -> Result<Promoted, String> {
         let cluster = self.cluster.clone();
-        let promoted = tokio::task::spawn_blocking(move || promotion.timeout(TIMEOUT).run(&cluster));
+        let promoted = tokio::task::spawn_blocking(move || promotion.timeout(timeout).run(&cluster));
         promoted.await.unwrap().map_err(|error| error.to_string())
     }
 

@@ -92,12 +92,6 @@ mod extended {
     /// Longer than a promotion may be without progress.
     const BOUND: Duration = Duration::from_secs(10);
 
-    async fn promote_within(site: &Site, timeout: Duration) -> Result<Promoted, String> {
-        let cluster = site.cluster.clone();
-        let promoted = tokio::task::spawn_blocking(move || Promotion::of("v2").timeout(timeout).run(&cluster));
-        promoted.await.unwrap().map_err(|error| error.to_string())
-    }
-
     /// Writes a record for each card every 50 ms, dated `behind_ms` ago, whose value is the number of the round.
     async fn traffic(site: &Site, topic: &str, behind_ms: i64, rounds: &Cell<i64>) {
         loop {
@@ -129,7 +123,7 @@ mod extended {
             // The table's clock now stands until it has been idle for the bound.
             site.write("labels", CARDS.map(|card| (card, 2, now_ms())));
             tokio::time::sleep(seconds(1)).await;
-            promote_within(&site, minutes(1)).await.unwrap();
+            site.promote_within(Promotion::of("v2"), minutes(1)).await.unwrap();
             (old, new)
         };
         let (_old, new) = tokio::select! {
@@ -155,8 +149,11 @@ mod extended {
         site.write("payments", [1_000, 20_000].map(|time| ("a", time, first + time)));
         site.until("there are results", || site.values("decisions", "a").len() == 2)
             .await;
-        assert_says(&promote_within(&site, seconds(30)).await.unwrap_err(), "can take 30 s");
-        promote_within(&site, minutes(1)).await.unwrap();
+        assert_says(
+            &site.promote_within(Promotion::of("v2"), seconds(30)).await.unwrap_err(),
+            "can take 30 s",
+        );
+        site.promote_within(Promotion::of("v2"), minutes(1)).await.unwrap();
         new.finish(TIMEOUT).await.unwrap();
         assert_eq!(site.values("decisions", "a"), [0, 1_000, 19_000]);
         assert_eq!(site.read("decisions").len(), CARDS.len() + 2);
@@ -176,7 +173,7 @@ mod extended {
             let old = site.start(site.first(), version(seconds(1))).await;
             let new = site.start(site.second(), version(BOUND)).await;
             tokio::time::sleep(BOUND + seconds(1)).await;
-            promote_within(&site, minutes(1)).await.unwrap();
+            site.promote_within(Promotion::of("v2"), minutes(1)).await.unwrap();
             (old, new)
         };
         let (_old, new) = tokio::select! {
@@ -213,7 +210,7 @@ mod extended {
                 site.until("there are results", || !site.read("decisions").is_empty())
                     .await;
                 let began = Instant::now();
-                let error = promote_within(&site, minutes(2)).await.unwrap_err();
+                let error = site.promote_within(Promotion::of("v2"), minutes(2)).await.unwrap_err();
                 assert_says(&error, "the sorted source labels-");
                 assert_says(
                     &error,
