@@ -56,9 +56,6 @@ pub use self::{
     },
 };
 
-/// Creates RocksDB's process-wide environment.
 #[cfg(feature = "rocksdb")]
 #[doc(hidden)]
-pub fn initialize_rocksdb() {
-    drop(rocksdb::Options::default());
-}
+pub use self::database::rocksdb::statics::initialize_rocksdb;

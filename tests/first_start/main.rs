@@ -92,8 +92,17 @@ async fn exit_while_databases_open_keeps_its_status() {
     }
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("exit");
     std::fs::remove_dir_all(&dir).ok();
-    let _app = start(KafkaStreams::builder("exit").state_dir(dir), MemoryCluster::new()).await;
-    tokio::time::sleep(millis(30)).await;
+    let _app = start(KafkaStreams::builder("exit").state_dir(&dir), MemoryCluster::new()).await;
+    // RocksDB writes this file in the middle of an open.
+    let is_opening = || {
+        let mut tasks = std::fs::read_dir(dir.join("exit")).unwrap();
+        tasks.any(|task| task.unwrap().path().join("CURRENT").exists())
+    };
+    let began = std::time::Instant::now();
+    while !is_opening() {
+        assert!(began.elapsed() < seconds(60), "no database opens");
+        tokio::time::sleep(millis(1)).await;
+    }
     std::process::exit(0);
 }
 

@@ -17,7 +17,8 @@ static RUNNING: Mutex<Vec<Weak<Kill>>> = Mutex::new(Vec::new());
 pub(in crate::runtime) fn guard(kill: impl Fn() + Send + Sync + 'static) -> Arc<Kill> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        // Exit hooks run in reverse order. RocksDB must register its hook first, so that its threads stop after ours.
+        // Exit hooks and static destructors run in reverse order. RocksDB must register its own first, so that they run
+        // after our threads have stopped.
         crate::state::initialize_rocksdb();
         shutdown_hooks::add_shutdown_hook(stop_all);
     });

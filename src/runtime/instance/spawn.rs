@@ -124,6 +124,9 @@ impl Instance {
         let (mut control, mut updater, leader) = (machines.control, machines.updater, machines.leader);
         let (b, name) = (assembly.blueprint.clone(), assembly.client_id.clone());
         let connectors = ConnectorRunner::all::<ThreadWaker>(&b, &name)?;
+        let controls = ThreadControls::new(&assembly);
+        #[cfg(feature = "rocksdb")]
+        let exit_guard = controls.kill_at_exit();
         let mut services = vec![
             spawn(&format!("{name}-control"), move || {
                 drive(clock, &control_waker, |now| control.step(now));
@@ -150,7 +153,6 @@ impl Instance {
         }
         services.extend(spawn_versions(&b, &name, clock)?);
         b.state.transition_to(State::Rebalancing);
-        let controls = ThreadControls::new(&assembly);
         let mut threads = StreamThreads {
             assembly,
             clock,
@@ -160,8 +162,6 @@ impl Instance {
         for index in 0..stream_threads(&b.topology, &b.config) {
             threads.spawn(index)?;
         }
-        #[cfg(feature = "rocksdb")]
-        let exit_guard = controls.kill_at_exit();
         let supervisor = spawn(&format!("{name}-supervisor"), move || {
             #[cfg(feature = "rocksdb")]
             let _exit_guard = exit_guard;

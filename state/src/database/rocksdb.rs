@@ -14,6 +14,7 @@ mod manifest;
 #[cfg(test)]
 mod manifest_tests;
 mod open_files;
+pub(crate) mod statics;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
