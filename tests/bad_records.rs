@@ -247,6 +247,23 @@ async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout(
 }
 
 #[tokio::test]
+async fn records_that_return_to_their_task_are_not_reported_as_a_join() {
+    log::start_capture();
+    let (cluster, dir) = (cluster_with(&["clicks", "distinct"], 4), tempfile::tempdir().unwrap());
+    let clicks = (0..2_000_i64).map(|n| (format!("key {n}"), n));
+    cluster.write("clicks", StringSerde, I64Serde, clicks).unwrap();
+    let builder = StreamsBuilder::exact();
+    let clicks = builder.stream::<String, i64>("clicks");
+    clicks.deduplicate_with(|_, id| *id, hours(1), "seen").to("distinct");
+    let app = KafkaStreams::builder("returns").state_dir(dir.path());
+    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+    app.finish(seconds(60)).await.unwrap();
+    assert_eq!(cluster.read("distinct", StringSerde, I64Serde).unwrap().len(), 2_000);
+    let is_false_alarm = |line: &&str| line.contains("a join misses records") && line.contains("seen-return");
+    assert_eq!(log::captured().lines().find(is_false_alarm), None);
+}
+
+#[tokio::test]
 async fn a_join_of_topics_with_different_key_encodings_is_reported() {
     log::start_capture();
     let cluster = MemoryCluster::new();

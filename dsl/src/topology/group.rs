@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use super::{
-    Nodes, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
+    Nodes, StoreBuilder, Subtopology, TopicKind, TopicRef, Topology, TopologyData, TopologyWriter,
     analysis::Checked,
     describe, fingerprint,
     java_hash::java_set_order,
@@ -100,7 +100,13 @@ fn subtopology(id: u32, members: &[usize], writer: &TopologyWriter) -> Subtopolo
     }
     let is_used = |store: &&StoreBuilder| nodes().any(|node| node.uses(store));
     let stores = writer.stores.iter().filter(is_used).map(StoreBuilder::define).collect();
-    let copartition_groups = copartition_groups(members, &sources, writer);
+    let is_routed = |name: &Arc<str>| {
+        let kind = writer.by_name.get(name).and_then(|n| writer.nodes[*n].topic_kind());
+        matches!(kind, Some(TopicKind::Returns | TopicKind::Retries))
+    };
+    let by_key = (writer.copartitioned.iter()).filter(|rule| !rule.sources.iter().any(is_routed));
+    let joined_groups = copartition_groups(by_key, members, &sources, writer);
+    let copartition_groups = copartition_groups(writer.copartitioned.iter(), members, &sources, writer);
     let (sources, resets) = sources.into_iter().unzip();
     Subtopology {
         id,
@@ -109,16 +115,18 @@ fn subtopology(id: u32, members: &[usize], writer: &TopologyWriter) -> Subtopolo
         sinks,
         stores,
         copartition_groups,
+        joined_groups,
         nodes: members.to_vec(),
     }
 }
 
-fn copartition_groups(
+fn copartition_groups<'a>(
+    rules: impl Iterator<Item = &'a Copartition>,
     members: &[usize],
     sources: &[(TopicRef, Option<super::OffsetReset>)],
     writer: &TopologyWriter,
 ) -> Vec<Vec<usize>> {
-    merge_overlapping_groups(writer.copartitioned.iter().map(|rule| {
+    merge_overlapping_groups(rules.map(|rule| {
         let topics = topics(&rule.sources, writer, |index| members.contains(&index));
         topics
             .filter_map(|topic| sources.iter().position(|(t, _)| *t == topic))

@@ -120,6 +120,9 @@ pub struct Subtopology {
     pub stores: Vec<StoreDefinition>,
     /// Groups of indices into `sources` that must have equal partition counts.
     pub copartition_groups: Vec<Vec<usize>>,
+    /// The groups that also need equal keys in equal partitions. Those of topics that address a task do not.
+    #[doc(hidden)]
+    pub joined_groups: Vec<Vec<usize>>,
     pub(crate) nodes: Vec<usize>,
 }
 

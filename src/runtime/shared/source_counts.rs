@@ -38,7 +38,7 @@ impl SourceCounts {
     /// the partition that its key hashes to.
     pub(in crate::runtime) fn placement(&self, subtopology: &Subtopology, partition: i32) -> Placement {
         let joined = subtopology
-            .copartition_groups
+            .joined_groups
             .iter()
             .filter(|group| group.len() > 1)
             .flatten();
@@ -47,7 +47,7 @@ impl SourceCounts {
             TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
         });
         let partitions = count.max().unwrap_or(0);
-        Placement::new(partition, partitions, &subtopology.copartition_groups)
+        Placement::new(partition, partitions, &subtopology.joined_groups)
     }
 
     /// Warns, once per process, that a join misses records because the source with index `other` is partitioned
