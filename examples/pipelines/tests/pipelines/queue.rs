@@ -117,12 +117,14 @@ async fn each_message_counts_once_although_the_bridge_is_killed_before_it_acknow
     assert_eq!(records().len(), total, "a kill repeats a message");
     let mut counter = start(&["message-counts"]);
     // For each key, send a duplicate and then a final record. The count with the timestamp `end` is the final count.
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
-    let end = i64::try_from((now + minutes(10)).as_millis()).unwrap();
     let mut writer = cluster.writer("messages", StringSerde, StringSerde).unwrap();
     for key in 0..KEYS {
         let repeated = format!(r#"{{"id":"{key}","body":"click"}}"#);
         writer.send(format!("page-{key}"), repeated).unwrap();
+    }
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    let end = i64::try_from((now + seconds(1)).as_millis()).unwrap();
+    for key in 0..KEYS {
         writer
             .send_at(format!("page-{key}"), format!(r#"{{"id":"end-{key}","body":""}}"#), end)
             .unwrap();
