@@ -4,7 +4,7 @@ use std::{
     path::Path,
 };
 
-use millstream_files::flags::open_text;
+use millstream_files::flags::{extension, open_text};
 use serde_json::Value;
 
 use crate::{
@@ -21,12 +21,7 @@ const MAX_KEY_COLONS: usize = 64;
 pub(crate) fn starts_with_keyed_json(path: &Path) -> bool {
     let is_keyed =
         |line: String| split_before_json(&line).is_some_and(|(_, value)| value.trim_start().starts_with('{'));
-    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let is_table = name
-        .split('.')
-        .skip(1)
-        .any(|extension| ["csv", "tsv"].contains(&extension));
-    !is_table
+    !["csv", "tsv"].contains(&&*extension(path))
         && lines(path).is_ok_and(|mut lines| {
             lines
                 .next()
@@ -110,6 +105,9 @@ fn lines(path: &Path) -> Result<impl Iterator<Item = Result<(u64, String)>>> {
         let cause = match (&mut text).take(MAX_LINE_BYTES).read_line(&mut line) {
             Ok(0) => return None,
             Ok(length) if length as u64 == MAX_LINE_BYTES => "the line is longer than 8 MiB".to_owned(),
+            Ok(_) if number == 1 && !line.ends_with('\n') && line.trim_end().contains('\r') => {
+                "the lines end with carriage returns only; save the file with line feeds".to_owned()
+            }
             Ok(_) => {
                 return Some(Ok((
                     number,

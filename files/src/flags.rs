@@ -3,6 +3,7 @@ use std::{io::BufRead, path::Path};
 
 use serde::de::DeserializeOwned;
 
+pub use crate::format::extension;
 use crate::{
     FileInput, Quoting, TimeUnit,
     format::Format,

@@ -28,7 +28,7 @@ impl Format {
 }
 
 /// Returns the extension in lower case, ignoring `.gz`.
-pub(crate) fn extension(path: &Path) -> String {
+pub fn extension(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let name = name.strip_suffix(".gz").unwrap_or(&name);
     name.rsplit_once('.').unwrap_or_default().1.to_owned()

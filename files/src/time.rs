@@ -292,7 +292,7 @@ fn parse_calendar_time(text: &str) -> Option<i64> {
     })
 }
 
-/// Parses `4 March 2025`, `Mar 4, 2025`, `04-MAR-2025` and `2025-Mar-04`, each with an optional weekday and time.
+/// Parses `4 March 2025`, `Mar 4, 2025`, `04/Mar/2025` and `2025-Mar-04`, each with an optional weekday and time.
 fn parse_with_month_name(text: &str) -> Option<i64> {
     const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
     const MONTHS: &str = "january february march april may june july august september october november december";
@@ -309,7 +309,7 @@ fn parse_with_month_name(text: &str) -> Option<i64> {
         None if first.len() == 4 => (first, number(MONTHS, second)?, third),
         None => (third, number(MONTHS, second)?, first),
     };
-    let time = rest.trim_start_matches([',', ' ']).trim_start_matches("at ");
+    let time = rest.trim_start_matches([',', ' ', ':', 'T']).trim_start_matches("at ");
     parse_date_and_time([year, &month, day], time).filter(|_| year.len() == 4)
 }
 

@@ -214,6 +214,9 @@ fn write_sends_no_line_of_kcat_if_one_is_unreadable() {
             "{failure}"
         );
     }
+    std::fs::write(&file, "a:1\rb:2\r").unwrap();
+    let failure = fail(&cluster, &["write", "lines", &file, "-K:"]);
+    assert!(failure.message.contains("carriage returns"), "{failure}");
     assert_eq!(records(&cluster), []);
 }
 
