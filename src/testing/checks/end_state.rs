@@ -45,7 +45,7 @@ impl Checker {
             return Err(format!("after the last instance had stopped, {left}"));
         }
         self.check_no_open_transactions()?;
-        let records = self.check_visible_records(plan)?;
+        let records = self.check_visible_records(plan, compacted)?;
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
         // Disks keep the tasks of earlier versions. Check the disks only if each task ID always had the same stores.
@@ -88,7 +88,7 @@ impl Checker {
         Ok(())
     }
 
-    fn check_visible_records(&self, plan: &Plan) -> CheckResult<Records> {
+    fn check_visible_records(&self, plan: &Plan, compacted: bool) -> CheckResult<Records> {
         let mut records = BTreeMap::new();
         for watched in &self.watched {
             let mut of_topic = Vec::new();
@@ -96,7 +96,11 @@ impl Checker {
                 let topic_partition = partition_of(&watched.topic, partition);
                 let found = read(&self.cluster, &topic_partition, Isolation::ReadCommitted, 0)?;
                 let may_expire = plan.expiring.iter().any(|topic| **topic == *watched.topic);
-                if found != *seen && !(may_expire && seen.ends_with(&found)) {
+                let (has_gaps, mut rest) = (compacted && watched.topic.ends_with("-changelog"), seen.iter());
+                let is_intact = found == *seen
+                    || (may_expire && seen.ends_with(&found))
+                    || (has_gaps && found.iter().all(|kept| rest.any(|record| record == kept)));
+                if !is_intact {
                     return Err(format!(
                         "committed records of {}-{partition} are not those that were seen before",
                         watched.topic

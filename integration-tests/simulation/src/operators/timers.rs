@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::prelude::*;
-use millstream::testing::{Faults, Run, SeenRecord};
+use millstream::testing::{Run, SeenRecord};
 
 use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, compare_results, decode_number};
 
@@ -293,12 +293,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
         .simulator(&builder)?
         .timed_records(INPUT, I64Serde, I64Serde, records);
     if kind == OnceByWallClock {
-        // The simulator expects a topic that it watches to keep its records.
-        let faults = Faults {
-            compactions: false,
-            ..Faults::all()
-        };
-        simulator = simulator.topic(TIMERS, setup.partitions).faults(faults);
+        simulator = simulator.topic(TIMERS, setup.partitions);
     }
     Ok(Case::new(simulator, move |run: &Run| check(run, kind, exactly_once)))
 }
