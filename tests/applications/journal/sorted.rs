@@ -187,6 +187,26 @@ mod extended {
     }
 
     #[tokio::test]
+    async fn a_follower_that_does_not_sort_is_told_to() {
+        let (site, paid) = (Site::new(2), Cell::new(0));
+        let version = |payments: Consumed<String, i64>| exact(|builder| builder.stream(payments).to("decisions"));
+        let payments = || Consumed::from("payments");
+        let deployments = async {
+            let _old = site
+                .start(site.first(), version(payments().sort_within(seconds(2))))
+                .await;
+            let _new = site.start(site.second(), version(payments())).await;
+            site.until("there are results", || !site.read("decisions").is_empty())
+                .await;
+            site.promote_within(Promotion::of("v2"), seconds(30)).await.unwrap_err()
+        };
+        tokio::select! {
+            () = traffic(&site, "payments", 0, &paid) => unreachable!(),
+            error = deployments => assert_says(&error, "v1 sorts payments"),
+        }
+    }
+
+    #[tokio::test]
     async fn a_source_that_cannot_reach_the_switch_does_not_pause_the_service_until_the_timeout() {
         for is_written_by in [false, true] {
             let (site, rounds) = (Site::new(2), Cell::new(0));
