@@ -9,9 +9,9 @@ use crate::support::{capture_warnings, kafka_tool};
 
 const LIMIT: Duration = Duration::from_secs(400);
 
-/// Sets a quota that all clients share, because without authentication they are one user.
+/// Sets a quota for each user, which all clients of that user share.
 fn set_quota(server: &KafkaServer, quota: &str) {
-    let user = ["--entity-type", "users", "--entity-name", "ANONYMOUS"];
+    let user = ["--entity-type", "users", "--entity-default"];
     kafka_tool(
         server,
         "ConfigCommand",
