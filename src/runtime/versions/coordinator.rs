@@ -68,6 +68,7 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
     };
     let mut waits_since: Option<Wait> = None;
     while !coordinator.log.outcomes.contains_key(&switch.request) {
+        let step = coordinator.step();
         let Err(failure) = coordinator.advance(switch.request).await else {
             waits_since = None;
             continue;
@@ -81,7 +82,12 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         {
             waits_since = None;
         }
-        let (log, is_fatal) = (&mut coordinator.log, matches!(failure, Failure::Fatal(_)));
+        let is_fatal = matches!(failure, Failure::Fatal(_));
+        // Another instance may have cancelled or advanced the promotion meanwhile, and then the failure is outdated.
+        if is_fatal && coordinator.step() != step {
+            continue;
+        }
+        let log = &mut coordinator.log;
         let (error, waited) = (
             crate::error::Error::from(failure),
             waits_since.get_or_insert_with(|| Wait::begin(log)).elapsed(log),
@@ -104,6 +110,10 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
 }
 
 impl Coordinator<'_> {
+    fn step(&self) -> Option<i64> {
+        self.log.service.switch.as_ref().map(|switch| switch.step)
+    }
+
     /// Completes the current phase. `Failure::Pending` says what it waits for.
     async fn advance(&mut self, request: i64) -> AttemptResult {
         self.log.refresh().await?;

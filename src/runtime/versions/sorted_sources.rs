@@ -76,7 +76,10 @@ fn describe(partition: &TopicPartition, clock_ms: i64, switch_ms: i64, bound_ms:
         0 => {
             "an application that writes it must be running, and needs close_when_idle if its input is quiet".to_owned()
         }
-        _ => format!("a quiet one can take {} s, twice its bound", bound_ms / 500),
+        _ => format!(
+            "a quiet one can take {} s, twice its bound",
+            bound_ms.unsigned_abs().div_ceil(500)
+        ),
     };
     format!(
         "the sorted source {}-{} has reached the time {clock_ms}, but the switch is at {switch_ms}; {advice}; to pause the \

@@ -521,6 +521,11 @@ fn a_discarded_store_returns_although_its_first_start_is_interrupted() {
 }
 
 #[test]
+fn a_promotion_that_another_instance_has_cancelled_stops_no_instance() {
+    run_without_failure(4_269_197_494_671..4_269_197_494_672);
+}
+
+#[test]
 fn a_simulation_waits_for_the_lists_that_a_task_sends_again_after_a_crash() {
     run_without_failure(3_573_412_792_705..3_573_412_792_706);
 }
