@@ -132,7 +132,7 @@ pub(crate) struct ManifestWriter {
     key: String,
     value: String,
     producer: Option<Box<dyn Producer>>,
-    is_sent: bool,
+    pub(in crate::runtime) is_sent: bool,
     began: Option<Duration>,
     /// Why the write has not completed yet, for log and error messages.
     delay_reason: String,

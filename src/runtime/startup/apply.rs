@@ -216,7 +216,15 @@ async fn record_manifest(
 ) -> AttemptResult {
     let (timer, config, began) = (session.timer, session.config, session.timer.now());
     let mut writer = ManifestWriter::new(cluster, &Arc::new(config.clone()), own, began.wall_ms);
-    while let Some(pause) = writer.step(session.admin, timer.now().elapsed) {
+    loop {
+        // An instance of the previous version that has joined since the inspection does not read the manifest again.
+        if plan.needs_empty_group && !writer.is_sent {
+            let group = &config.application_id;
+            require(session.count_members(group)? == 0, group)?;
+        }
+        let Some(pause) = writer.step(session.admin, timer.now().elapsed) else {
+            break;
+        };
         match own.manifest.generation {
             // The instance starts anyway and its tasks wait, as for any internal topic that cannot be created yet.
             1 if writer.is_overdue => {

@@ -246,6 +246,35 @@ async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest(
     app.until_running(env.time_left()).await.unwrap();
 }
 
+/// The change is safe only while the store is empty, and the previous version could fill it.
+#[tokio::test]
+async fn a_delayed_manifest_is_not_recorded_once_the_previous_version_is_back() {
+    for protocol in PROTOCOLS {
+        let (env, second) = (TestEnv::new(&["in", "out"], 1), tempfile::tempdir().unwrap());
+        env.run_with_protocol(protocol, windowed("clicks", 1, 0)).await;
+        let ((cluster, is_down), has_tried) = (with_outage(&env), Arc::new(tokio::sync::Notify::new()));
+        let (hook, notify) = (cluster.1.clone(), has_tried.clone());
+        let hook = move |client| hook(client).inspect_err(|_| notify.notify_one());
+        let cluster = HookedCluster(cluster.0, Arc::new(hook));
+        let app = || env.app().group_protocol(protocol);
+        let changed = app().state_dir(second.path()).startup_timeout(seconds(5));
+        let previous = async {
+            has_tried.notified().await;
+            let app = app()
+                .start_on(env.cluster.clone(), windowed("clicks", 1, 0))
+                .await
+                .unwrap();
+            app.until_running(env.time_left()).await.unwrap();
+            is_down.store(false, Relaxed);
+            app
+        };
+        let (changed, _previous) = tokio::join!(changed.start_on(cluster, windowed("clicks", 2, 0)), previous);
+        let error = changed.unwrap_err();
+        assert!(error.message().contains("previous version is running"), "{error}");
+        assert_eq!(manifests(&env).len(), 1);
+    }
+}
+
 /// A classic group gives this version a task before it writes its manifest. Another version writes one just before.
 #[tokio::test]
 async fn a_version_whose_late_manifest_comes_second_processes_nothing() {

@@ -74,6 +74,8 @@ pub(super) struct Plan {
     pub(super) rejections: Vec<Error>,
     /// Why other instances must stop first, and how long to wait for that.
     pub(super) wait: Option<(Error, Duration)>,
+    /// Whether a change rules out a rolling upgrade.
+    pub(super) needs_empty_group: bool,
     /// Whether a change is accepted only because its store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
     /// Whether the stored manifest allows the compact format of offset metadata.
@@ -108,6 +110,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         actions: Vec::from_iter((!cx.connectors.is_empty()).then_some(Action::CreateConnectorTopics)),
         rejections: cx.connectors.missing_partitions(&cx.facts.counts).collect(),
         wait: None,
+        needs_empty_group: false,
         assumes_no_other_version: false,
         reads_compact_offsets: false,
         topics_without_values: BTreeSet::new(),
