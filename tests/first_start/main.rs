@@ -85,6 +85,7 @@ async fn start_on_many_partitions_logs_few_lines() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test(flavor = "multi_thread")]
 async fn exit_while_databases_open_keeps_its_status() {
     if rerun_in_child_process("exit_while_databases_open_keeps_its_status", 5) {

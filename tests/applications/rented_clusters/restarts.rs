@@ -9,7 +9,7 @@ use super::{
     wrong_settings::{SUMS, TOTALS, hourly_sums},
     *,
 };
-use crate::support::{RawWriter, bounds, delete_records, set_topic_config, site::topology, visit_records};
+use crate::support::{bounds, delete_records, set_topic_config, site::topology, visit_records};
 
 const ALL: &str = "v1-all-repartition";
 
@@ -44,6 +44,7 @@ fn repartitioned_totals(builder: &StreamsBuilder, fails: bool) {
         .to("out");
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn whole_state_continues_after_its_changelog_has_expired_completely() {
     let site = Site::new(FIXED, &["in", "out"]);
@@ -53,6 +54,7 @@ async fn whole_state_continues_after_its_changelog_has_expired_completely() {
     assert_eq!(site.add(1, ago(0), totals()).await, Ok(Some(101)));
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn whole_state_continues_with_the_brokers_timestamps_in_its_changelog() {
     let site = Site::new(FIXED, &["in", "out"]);
@@ -69,13 +71,14 @@ async fn whole_state_continues_with_the_brokers_timestamps_in_its_changelog() {
     assert_refused(site.add(1, ago(0), totals()).await, "LogAppendTime");
 }
 
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn old_state_is_not_wiped_for_a_restore_that_would_be_refused() {
     let site = Site::new(FIXED, &["in", "out"]);
     site.topic(TOTALS, &[("retention.ms", "1800000"), ("delete.retention.ms", "1")]);
     site.add(100, ago(HOUR), totals()).await.unwrap();
     site.clean_logs().await;
-    let mut aborted = RawWriter::in_transaction(&site.cluster, TOTALS, WAIT);
+    let mut aborted = crate::support::RawWriter::in_transaction(&site.cluster, TOTALS, WAIT);
     aborted.send(0, Some(b"b"), Some(&[0; 8]), Some(ago(0)));
     aborted.flush();
     aborted.abort();
