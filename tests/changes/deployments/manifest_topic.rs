@@ -270,7 +270,7 @@ async fn a_delayed_manifest_is_not_recorded_once_the_previous_version_is_back() 
         };
         let (changed, _previous) = tokio::join!(changed.start_on(cluster, windowed("clicks", 2, 0)), previous);
         let error = changed.unwrap_err();
-        assert!(error.message().contains("previous version is running"), "{error}");
+        assert!(error.message().contains("the other version is running"), "{error}");
         assert_eq!(manifests(&env).len(), 1);
     }
 }
