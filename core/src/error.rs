@@ -90,6 +90,8 @@ pub enum ErrorKind {
     /// - Without the `DESCRIBE_CONFIGS` ACL, with compression in librdkafka, or if the topic recompresses, Millstream
     ///   learns the limit from the broker's rejections. Each costs an abort, which causes duplicates under
     ///   at-least-once. About 20 in one commit interval stop the thread.
+    /// - librdkafka cannot split a batch. If a topic rejects one as too large, the thread aborts, and the application
+    ///   halves `batch.size` for all topics until it restarts. To avoid these aborts, set it below `max.message.bytes`.
     Production,
     /// Another instance took over the tasks. No action is needed: the application rejoins automatically.
     #[doc(alias = "TaskMigratedException")]

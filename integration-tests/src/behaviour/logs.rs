@@ -13,7 +13,7 @@ use super::{
     Outcome, TestNames,
     clients::{
         LIMIT, WakeCounter, admin, consumer, create_topics, create_topics_with, drain, eventually, flush,
-        poll_until_done, produce, producer, recreate_topic, send, transactional, with_retries,
+        poll_until_done, produce, producer, recreate_topic, send, send_record, transactional, with_retries,
     },
 };
 
@@ -155,10 +155,12 @@ pub fn rejected_record_is_identified(cluster: &dyn Cluster, names: &TestNames) -
     create_topics_with(cluster, &[topic])?;
     let mut producer = producer(cluster)?;
     let value: String = (0..1_000).map(|n: u32| n.to_string()).collect();
-    let sent = send(&mut *producer, &partition, "k", &value).and_then(|()| flush(&mut *producer));
+    let (key, value, timestamp) = (Some(&b"k"[..]), Some(value.as_bytes()), 1_700_000_000_000);
+    let record = ProducerRecord::new(producer.topic(&partition.topic)?, 0, key, value).with_timestamp(timestamp);
+    let sent = send_record(&mut *producer, &record).and_then(|()| flush(&mut *producer));
     if sent.err().ok_or("the record was written")?.class != ErrorClass::Refused {
         let rejected: Vec<_> = producer.take_refused().iter().map(|record| record.print).collect();
-        assert_eq!(rejected, [RecordPrint::of(Some(b"k"), Some(value.as_bytes()), Some(1))]);
+        assert_eq!(rejected, [RecordPrint::of(key, value, Some(timestamp))]);
     }
     assert_eq!(producer.take_refused(), []);
     Ok(())

@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
-use millstream::{prelude::*, testing::TopologyTestDriver};
+use millstream::{Client, prelude::*, testing::TopologyTestDriver};
 use millstream_examples::decisions::{self, CHARGEBACKS, CUSTOMERS, DECISIONS, Event, Generator, PAYMENTS};
 use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 use serde_json::json as value;
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, command, exactly_once, unique, until, wait_for};
+use crate::support::{TIMEOUT, access_for, command, exactly_once, unique, until, wait_for};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -80,6 +80,11 @@ fn a_backfill_older_than_the_changelog_retention_survives_a_restore() {
 
 #[test]
 fn a_timestamp_that_the_broker_rejects_is_traced_to_its_input() {
+    trace_a_rejected_timestamp(Client::Native);
+    trace_a_rejected_timestamp(Client::Rdkafka);
+}
+
+fn trace_a_rejected_timestamp(client: Client) {
     let (server, id, dir) = (
         KafkaServer::shared().unwrap(),
         unique("future"),
@@ -88,7 +93,8 @@ fn a_timestamp_that_the_broker_rejects_is_traced_to_its_input() {
     let (cluster, runtime) = (server.access().connect().unwrap(), Runtime::new().unwrap());
     let input = format!("{id}-in");
     cluster.create_topics(&[&input, &format!("{id}-out")], 1).unwrap();
-    let app = exactly_once(server.access(), &id, dir.path()).startup_timeout(TIMEOUT);
+    let app = exactly_once(&access_for(client, &server), &id, dir.path());
+    let app = app.client(client).startup_timeout(TIMEOUT);
     let app = runtime
         .block_on(app.start(counting(&id, EventTime::default())))
         .unwrap();
@@ -101,7 +107,7 @@ fn a_timestamp_that_the_broker_rejects_is_traced_to_its_input() {
         "microseconds",
         "max_ahead",
     ] {
-        assert!(error.contains(part), "{part}: {error}");
+        assert!(error.contains(part), "{client:?}, {part}: {error}");
     }
 }
 

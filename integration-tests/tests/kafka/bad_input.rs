@@ -1,5 +1,6 @@
 //! Tests errors that need a real broker: missing, deleted or recreated topics, and unreadable or oversized records.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer};
 use millstream_simulation::random::Lcg;
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, access_for, exactly_once, until};
+use crate::support::{TIMEOUT, access_for, exactly_once, unique, until, wait_for};
 
 /// Bad input must be reported within this time.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -210,4 +211,41 @@ fn bad_input_errors_name_the_location_and_the_remedy() {
     undeserializable_record(&server, &runtime);
     deleted_topic(&server, &runtime);
     recreated_topic(&server, &runtime);
+}
+
+#[test]
+fn small_records_reach_a_topic_that_rejects_batches_of_the_default_size() {
+    let (server, runtime) = (KafkaServer::shared().unwrap(), Runtime::new().unwrap());
+    let (observer, input) = (server.observer().unwrap(), unique("small"));
+    observer.create_topic(&input, 1).unwrap();
+    let keys: Vec<String> = (0..20_000).map(|n| n.to_string()).collect();
+    let records: Vec<_> = keys.iter().map(|key| NewRecord::new(key.as_str(), [0; 8])).collect();
+    observer.produce(&input, &records).unwrap();
+    for client in [Client::Native, Client::Rdkafka] {
+        for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
+            let (id, dir) = (unique("small"), tempfile::tempdir().unwrap());
+            observer
+                .create_topic_with(&id, 1, &[("max.message.bytes", "10000")])
+                .unwrap();
+            let app = exactly_once(&access_for(client, &server), &id, dir.path());
+            let app = app.client(client).processing_guarantee(guarantee);
+            let app = app.property("compression.type", "none");
+            let app = runtime.block_on(app.start(copy_topology(&input, &id))).unwrap();
+            let caught_up = runtime.block_on(app.until_caught_up(TIMEOUT));
+            assert!(caught_up.is_ok(), "{client:?}, {guarantee:?}: {caught_up:?}");
+            runtime.block_on(app.close(CloseOptions::default())).unwrap();
+            let written = wait_for("the last key is committed", || {
+                let written = observer.read_committed(&id).unwrap();
+                (written.last()?.key_text() == keys.last()?).then_some(written)
+            });
+            let mut written: Vec<_> = written.iter().map(|record| record.key_text()).collect();
+            if guarantee == ProcessingGuarantee::AtLeastOnce {
+                // An aborted attempt can have gaps, so the order is that of the last copies.
+                let mut seen = HashSet::new();
+                written = written.into_iter().rev().filter(|key| seen.insert(*key)).collect();
+                written.reverse();
+            }
+            assert!(written == keys, "{client:?}, {guarantee:?}: {} keys", written.len());
+        }
+    }
 }

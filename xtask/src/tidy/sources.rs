@@ -3,8 +3,8 @@ use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
 
-/// The only file that may contain `unsafe`.
-const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
+/// The only module that may contain `unsafe`.
+const UNSAFE: &str = "client/kafka/src/rdkafka/ffi/";
 const RDKAFKA: &str = "client/kafka/src/rdkafka/";
 /// The library crates. Tests and tools may use librdkafka directly, as an independent client.
 const LIBRARY: [&str; 5] = ["client/", "core/", "src/", "dsl/", "state/"];
@@ -42,7 +42,7 @@ fn check_file(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut report = |line: usize, what: &str| findings.push(format!("{}:{}: {what}", file.path, line + 1));
     for (number, line) in code.lines().enumerate() {
-        if file.path != UNSAFE && has_word(line, "unsafe") {
+        if !file.path.starts_with(UNSAFE) && has_word(line, "unsafe") {
             report(number, &format!("`unsafe` is allowed only in {UNSAFE}"));
         }
         if in_library(&file.path) && !file.path.starts_with(RDKAFKA) && line.contains("rdkafka_sys") {
@@ -116,7 +116,10 @@ mod tests {
     #[test]
     fn unsafe_is_reported_outside_the_ffi_module() {
         assert_eq!(findings("src/lib.rs", "unsafe { f() }").len(), 1);
-        assert_eq!(findings(UNSAFE, "unsafe { f() }"), Vec::<String>::new());
+        assert_eq!(
+            findings(&format!("{UNSAFE}mod.rs"), "unsafe { f() }"),
+            Vec::<String>::new()
+        );
         assert_eq!(
             findings("src/lib.rs", "// unsafe\n#![deny(unsafe_op_in_unsafe_fn)]"),
             Vec::<String>::new()

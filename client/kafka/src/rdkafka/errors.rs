@@ -61,7 +61,7 @@ pub(super) const BAD_MESSAGE: i32 = -199;
 const NO_SUCH_TOPIC: [i32; 3] = [3, -188, -190];
 /// _STATE: the call is invalid in the client's current state, which is a bug in this crate. The exception is sending,
 /// which also fails this way after an earlier record has timed out and before that error has been polled.
-const WRONG_STATE: i32 = -172;
+pub(super) const WRONG_STATE: i32 = -172;
 const TIMEOUTS: [i32; 3] = [-185, 7, -192];
 
 pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {

@@ -12,7 +12,7 @@ mod outstanding;
 mod producer;
 mod settings;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicUsize};
 
 use millstream_cluster::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Throttling, Waker};
 use settings::Properties;
@@ -24,6 +24,9 @@ use crate::wire::WireClient;
 pub(crate) struct Librdkafka {
     bootstrap: Arc<str>,
     properties: Properties,
+    /// The largest `batch.size` of a new producer. librdkafka cannot split a batch that a broker rejects as too large,
+    /// and has one size for all topics. So the producer lowers this, and its replacement sends smaller batches.
+    batch_limit: Arc<AtomicUsize>,
 }
 
 impl Librdkafka {
@@ -32,13 +35,14 @@ impl Librdkafka {
         Ok(Self {
             bootstrap: bootstrap.into(),
             properties: Properties::validate(properties)?,
+            batch_limit: Arc::new(AtomicUsize::new(usize::MAX)),
         })
     }
 
     pub(crate) fn for_samples(&self) -> Self {
         Self {
-            bootstrap: self.bootstrap.clone(),
             properties: self.properties.for_samples(),
+            ..self.clone()
         }
     }
 
@@ -60,8 +64,7 @@ impl Librdkafka {
         waker: Arc<dyn Waker>,
     ) -> Result<Box<dyn Producer>> {
         let settings = settings::producer(&self.bootstrap, config, &self.properties);
-        Ok(Box::new(producer::RdProducer::new(
-            &settings, config, throttling, waker,
-        )?))
+        let producer = producer::RdProducer::new(&settings, config, self.batch_limit.clone(), throttling, waker)?;
+        Ok(Box::new(producer))
     }
 }

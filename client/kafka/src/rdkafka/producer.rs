@@ -5,19 +5,23 @@
 //! (`offsets.rs`). The offsets and the commit are sent only after all records are acknowledged, so that those two calls
 //! wait only for the coordinators.
 use std::{
-    sync::{Arc, Once},
+    sync::{
+        Arc, Once,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use millstream_cluster::{
-    ClusterError, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize, RefusedRecord,
-    Result, Sent, Step, Throttling, TopicHandle, TopicPartition, Waker, codes::TIMED_OUT, failpoint::fail_point,
+    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
+    RefusedRecord, Result, Sent, Step, Throttling, TopicHandle, TopicPartition, Waker, codes::TIMED_OUT,
+    failpoint::fail_point,
 };
 use rustc_hash::FxHashMap;
 
 use super::{
     deliveries::{Refused, Undelivered},
-    errors::{Call, cluster_error, with_code},
+    errors::{Call, WRONG_STATE, cluster_error, with_code},
     ffi::{GroupMetadata, PartitionList, ProducerHandle, RawError, describe},
     offsets::CallWorker,
     settings::without_record_limit,
@@ -32,6 +36,8 @@ const STEP_MS: i32 = 10;
 const INIT_STEP_MS: i32 = 100;
 /// The longest wait for a commit inside one poll. Commits normally take milliseconds; the next poll resumes a slow one.
 const COMMIT_STEP_MS: i32 = 200;
+/// The longest wait for the report of the record that has failed a transaction.
+const CAUSE_WAIT_MS: i32 = 200;
 const METADATA_TIMEOUT_MS: i32 = 10_000;
 /// The timeout of an abort. The value -1 makes librdkafka wait for the rest of `transaction.timeout.ms`. A shorter
 /// timeout would leave librdkafka in an intermediate state.
@@ -46,6 +52,9 @@ pub(super) struct RdProducer {
     partition_counts: FxHashMap<u32, i32>,
     records_since_poll: u32,
     was_full: bool,
+    /// The `batch.size` of this producer, and the limit for that of its replacement.
+    batch_bytes: usize,
+    batch_limit: Arc<AtomicUsize>,
     sizer: RecordSizer,
     copy_sizer: RecordSizer,
     /// The topics of copies, and whether each of `names` is one.
@@ -62,11 +71,13 @@ impl RdProducer {
     pub(super) fn new(
         settings: &[(String, String)],
         config: &ProducerConfig,
+        batch_limit: Arc<AtomicUsize>,
         throttling: Throttling,
         waker: Arc<dyn Waker>,
     ) -> Result<Self> {
-        let (sizer, (settings, max_copy_bytes)) = (RecordSizer::librdkafka(settings), without_record_limit(settings));
-        let handle = ProducerHandle::new(&settings, throttling, waker)
+        let sizer = RecordSizer::librdkafka(settings);
+        let sized = without_record_limit(settings, batch_limit.load(Relaxed));
+        let handle = ProducerHandle::new(&sized.settings, throttling, waker)
             .map_err(|e| cluster_error(Call::Setup, e, "producer", None))?;
         Ok(Self {
             handle,
@@ -76,7 +87,9 @@ impl RdProducer {
             partition_counts: FxHashMap::default(),
             records_since_poll: 0,
             was_full: false,
-            copy_sizer: sizer.for_copies(max_copy_bytes),
+            batch_bytes: sized.batch_bytes,
+            batch_limit,
+            copy_sizer: sizer.for_copies(sized.max_record_bytes),
             sizer,
             copy_topics: Vec::new(),
             is_copy: Vec::new(),
@@ -97,29 +110,37 @@ impl RdProducer {
         }
     }
 
-    fn delivery_error(&self, failure: Undelivered) -> ClusterError {
+    fn delivery_error(&mut self, failure: Undelivered) -> ClusterError {
         let partition = TopicPartition::new(self.topic_name(failure.topic), failure.partition);
         let what = format!(
             "{} record(s) for {}-{} could not be delivered",
             failure.count, partition.topic, partition.partition
         );
-        cluster_error(
-            Call::Produce,
-            RawError::local(failure.code, describe(failure.code)),
-            &what,
-            Some(partition),
-        )
+        let cause = RawError::local(failure.code, describe(failure.code));
+        let mut error = cluster_error(Call::Produce, cause, &what, Some(partition));
+        if let Some(bytes) = self.handle.deliveries().take_oversized_batch(self.batch_bytes) {
+            self.batch_limit.fetch_min(bytes / 2, Relaxed);
+            error.class = ErrorClass::AbortTransaction;
+            error.message += &format!(
+                "; retrying with batches of {} bytes; to avoid that, set batch.size below max.message.bytes of the topic",
+                bytes / 2
+            );
+        }
+        error
     }
 
     /// Runs delivery reports, and returns any error since the last call.
     fn poll_reports(&mut self, wait_ms: i32) -> Result<()> {
         self.records_since_poll = 0;
         let client_error = self.handle.poll(wait_ms);
+        if self.handle.deliveries().lacks_cause() {
+            self.handle.flush(CAUSE_WAIT_MS);
+        }
         if let Some(failure) = self.handle.deliveries().take_failure() {
             return Err(self.delivery_error(failure));
         }
         match client_error.map(|error| cluster_error(Call::Client, error, "producer", None)) {
-            Some(error) if error.class != millstream_cluster::ErrorClass::Retry => Err(error),
+            Some(error) if error.class != ErrorClass::Retry => Err(error),
             Some(error) => {
                 // librdkafka has already logged the error.
                 tracing::debug!(%error, "librdkafka is retrying");
@@ -244,6 +265,11 @@ impl Producer for RdProducer {
                 Ok(Sent::Full)
             }
             Err(error) => {
+                if error.code == WRONG_STATE {
+                    // librdkafka fails the transaction before it reports the record that is the cause.
+                    self.handle.flush(CAUSE_WAIT_MS);
+                    self.poll_reports(0)?;
+                }
                 let partition = TopicPartition::new(self.topic_name(record.topic.0), record.partition);
                 let what = format!("sending to {}-{}", partition.topic, partition.partition);
                 Err(cluster_error(Call::Send, error, &what, Some(partition)))

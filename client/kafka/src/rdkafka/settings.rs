@@ -167,22 +167,34 @@ pub(super) fn producer(bootstrap: &str, config: &ProducerConfig, properties: &Pr
     settings
 }
 
-/// Lifts a producer's limit for a single record, and keeps that for a batch. The limit applies to all topics in
-/// librdkafka, so the caller enforces it instead. Also returns the size of the largest record that fits into the queue.
-pub(super) fn without_record_limit(settings: &[(String, String)]) -> (Vec<(String, String)>, usize) {
+/// A producer's settings, and the sizes that follow from them.
+pub(super) struct SizedSettings {
+    pub(super) settings: Vec<(String, String)>,
+    pub(super) batch_bytes: usize,
+    /// The size of the largest record that fits into the queue.
+    pub(super) max_record_bytes: usize,
+}
+
+/// Lifts a producer's limit for a single record, and keeps that for a batch, up to `batch_limit`. The limit applies to
+/// all topics in librdkafka, so the caller enforces it instead.
+pub(super) fn without_record_limit(settings: &[(String, String)], batch_limit: usize) -> SizedSettings {
     const MAX_BYTES: usize = 1_000_000_000;
     let number = |name: &str| {
         let (_, value) = settings.iter().rfind(|(known, _)| known == name)?;
         value.trim().parse::<usize>().ok()
     };
-    let batch_bytes = number("batch.size").unwrap_or(1_000_000);
+    let batch_bytes = number("batch.size").unwrap_or(1_000_000).min(batch_limit);
     let batch_bytes = batch_bytes.min(number("message.max.bytes").unwrap_or(MAX_BYTES));
     let queue_bytes = number("queue.buffering.max.kbytes").map_or(MAX_BYTES, |kib| kib.saturating_mul(1024));
     let lifted = owned(&[
         ("batch.size", &batch_bytes.to_string()),
         ("message.max.bytes", &MAX_BYTES.to_string()),
     ]);
-    ([settings, &lifted].concat(), queue_bytes.min(MAX_BYTES))
+    SizedSettings {
+        settings: [settings, &lifted].concat(),
+        batch_bytes,
+        max_record_bytes: queue_bytes.min(MAX_BYTES),
+    }
 }
 
 #[cfg(test)]
