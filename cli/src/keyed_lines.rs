@@ -58,12 +58,12 @@ fn split<'a>(line: &'a str, delimiter: &str) -> Option<(&'a str, &'a str)> {
     }
 }
 
-/// Passes on the key and the value of each line. An empty key is null. Without a `delimiter`, the file must
+/// Passes on the key, value and number of each line. An empty key is null. Without a `delimiter`, the file must
 /// [start with keyed JSON](starts_with_keyed_json).
 pub(crate) fn for_each_record(
     path: &Path,
     delimiter: Option<&str>,
-    mut on_record: impl FnMut(Option<String>, String) -> Result,
+    mut on_record: impl FnMut(Option<String>, String, u64) -> Result,
 ) -> Result {
     lines(path)?.try_for_each(|line| {
         let (number, line) = line?;
@@ -74,7 +74,7 @@ pub(crate) fn for_each_record(
         };
         let cause = "the line has invalid JSON, so the end of its key is unknown; correct it";
         let (key, value) = parts.ok_or_else(|| bad_line(path, number, cause))?;
-        on_record((!key.is_empty()).then(|| key.to_owned()), value.to_owned())
+        on_record((!key.is_empty()).then(|| key.to_owned()), value.to_owned(), number)
     })
 }
 
@@ -90,11 +90,12 @@ pub(crate) fn parse_delimiter(text: &str) -> std::result::Result<String, &'stati
     }
 }
 
+pub(crate) fn position(path: &Path, number: u64) -> String {
+    format!("{}, line {number}", path.display())
+}
+
 fn bad_line(path: &Path, number: u64, cause: &str) -> Failure {
-    Failure::new(
-        Exit::Usage,
-        escape(&format!("{}, line {number}: {cause}", path.display())),
-    )
+    Failure::new(Exit::Usage, escape(&format!("{}: {cause}", position(path, number))))
 }
 
 /// Returns the lines that are not empty, with their numbers. Removes line ends, and the byte order marks that `cat` leaves.

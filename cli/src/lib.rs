@@ -19,9 +19,11 @@ mod read;
 mod reset;
 mod role;
 mod terminal;
+mod topic_limits;
 mod topology;
 mod versions;
 mod visibility;
+mod waker;
 mod write;
 
 use millstream::cluster::Cluster;

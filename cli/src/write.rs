@@ -27,6 +27,7 @@ use crate::{
     keyed_lines,
     moment::format_time,
     terminal::Terminal,
+    topic_limits::TopicLimits,
 };
 
 #[derive(Args)]
@@ -84,7 +85,9 @@ impl Write {
         let now = crate::moment::now_ms();
         // Ignore errors, because a principal with the Write ACL may lack the DescribeConfigs ACL.
         let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
-        let expires_by_timestamp = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
+        let (max_bytes, policy) = (setting("max.message.bytes"), setting("cleanup.policy"));
+        let mut limits = TopicLimits::new(cluster, &self.topic, max_bytes.as_deref(), policy.as_deref())?;
+        let expires_by_timestamp = policy.is_none_or(|policy| policy.contains("delete"))
             && setting("message.timestamp.type").is_none_or(|kind| kind == "CreateTime");
         let retention = setting("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
         let retention_cutoff = retention
@@ -98,7 +101,13 @@ impl Write {
         let (mut rows, mut expired, mut without_key) = (0_u64, 0_u64, 0_u64);
         let (has_keyed_lines, mut suspect_forms) = (self.has_keyed_lines(path), BTreeSet::new());
         let source = Source { path, has_keyed_lines };
-        self.for_each_row(source, now, Pass::Check, |key, _, time| {
+        self.for_each_row(source, now, Pass::Check, |key, value, time, position| {
+            if let Some(objection) = limits.objection(key.as_deref(), &value)? {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    escape(&format!("{}: {objection}", position())),
+                ));
+            }
             // `FileInput` warns of the keys of other files.
             suspect_forms.extend(key.iter().filter(|_| has_keyed_lines).flat_map(|key| key_warnings(key)));
             rows += 1;
@@ -167,7 +176,7 @@ impl Write {
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
         let mut writer = writer.map_err(|error| Failure::of_client(&error))?;
         let (bar, mut sent) = (terminal.progress("writing", rows), 0);
-        self.for_each_row(source, now, Pass::Send, |key, value, time| {
+        self.for_each_row(source, now, Pass::Send, |key, value, time, _| {
             bar.inc(1);
             sent += 1;
             writer.send_at(key, value, time).map_err(failed)
@@ -193,16 +202,19 @@ impl Write {
         self.key_delimiter.is_some() || (!names_columns && keyed_lines::starts_with_keyed_json(path))
     }
 
+    /// Passes on the key, value and timestamp of each row, and a function that describes its position.
     fn for_each_row(
         &self,
         Source { path, has_keyed_lines }: Source<'_>,
         now: i64,
         pass: Pass,
-        mut on_row: impl FnMut(Option<String>, String, i64) -> Outcome,
+        mut on_row: impl FnMut(Option<String>, String, i64, &dyn Fn() -> String) -> Outcome,
     ) -> Outcome {
         if has_keyed_lines {
             let delimiter = self.key_delimiter.as_deref();
-            return keyed_lines::for_each_record(path, delimiter, |key, value| on_row(key, value, now));
+            return keyed_lines::for_each_record(path, delimiter, |key, value, line| {
+                on_row(key, value, now, &|| keyed_lines::position(path, line))
+            });
         }
         let mut input = self.input(path, now);
         let invalid = |message: String| Failure::new(Exit::Usage, escape(&with_flags(&message)));
@@ -225,7 +237,10 @@ impl Write {
                         input.position()
                     )));
                 }
-                Ok(Some(row)) => on_row(row.key, row.value.unwrap_or_default().to_string(), row.timestamp)?,
+                Ok(Some(row)) => {
+                    let value = row.value.unwrap_or_default().to_string();
+                    on_row(row.key, value, row.timestamp, &|| input.position())?;
+                }
                 Ok(None) => return Ok(()),
                 // The usual advice for a bad row is to change code. Keep only advice that names a flag.
                 Err(InputError::BadRow(error)) if with_flags(error.advice()) != error.advice() => {

@@ -1,15 +1,11 @@
 //! Writes replayed records and the replay progress in one transaction.
 //!
 //! After any failure, a letter is either both written and recorded, or neither.
-use std::{
-    sync::Arc,
-    thread::{self, Thread},
-    time::Duration,
-};
+use std::{thread, time::Duration};
 
 use millstream::{
     cluster::{
-        Cluster, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Sent, Step, Waker,
+        Cluster, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Sent, Step,
     },
     partition_of,
 };
@@ -18,26 +14,12 @@ use super::letter::{Letter, Source};
 use crate::{
     admin::CLIENT_ID,
     failure::{Exit, Failure, Result},
+    waker::ThreadWaker,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest sleep between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Wakes the thread that created it.
-struct ThreadWaker(Thread);
-
-impl ThreadWaker {
-    fn for_current_thread() -> Arc<Self> {
-        Arc::new(Self(thread::current()))
-    }
-}
-
-impl Waker for ThreadWaker {
-    fn wake(&self) {
-        self.0.unpark();
-    }
-}
 
 pub(super) struct Writer<'a> {
     cluster: &'a dyn Cluster,

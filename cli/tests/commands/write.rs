@@ -57,6 +57,53 @@ fn write_sends_nothing_if_a_row_is_bad() {
 }
 
 #[test]
+fn write_sends_nothing_if_the_topic_would_reject_a_row() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let (large, huge) = ("x".repeat(2_000), "x".repeat(2_000_000));
+    let small = [("max.message.bytes", "1000")];
+    for (topic, settings, name, content, cause) in [
+        (
+            "small",
+            &small[..],
+            "a.csv",
+            format!("id,text\n1,a\n2,{large}\n"),
+            "max.message.bytes",
+        ),
+        (
+            "lines",
+            &small,
+            "a.txt",
+            format!("1:{{}}\n\n2:\"{large}\"\n"),
+            "max.message.bytes",
+        ),
+        (
+            "default",
+            &[],
+            "b.csv",
+            format!("id,text\n1,a\n2,{huge}\n"),
+            "raise that limit",
+        ),
+        (
+            "table",
+            &[("cleanup.policy", "compact")],
+            "b.txt",
+            "1:{}\n2:{}\n:{}\n".into(),
+            "without a key",
+        ),
+    ] {
+        let topic = format!("limited-{topic}");
+        cluster.create_topic(&topic, 1, settings).unwrap();
+        let failure = fail(&cluster, &["write", &topic, &write_file(&folder, name, &content)]);
+        let has_all = ["nothing was written", name, "line 3", cause]
+            .iter()
+            .all(|part| failure.message.contains(part));
+        assert!(failure.exit == Exit::Usage && has_all, "{failure}");
+        let written = cluster.read(&topic, OptionSerde::new(StringSerde), StringSerde);
+        assert_eq!(written.unwrap(), []);
+    }
+}
+
+#[test]
 fn write_warns_about_retention() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     let csv = write_file(&folder, "a.csv", "at,n\n2020-01-01,1\n2100-01-01,2\n");
