@@ -89,7 +89,8 @@ pub enum ErrorKind {
     /// - Records of up to 512 bytes are not checked, so keep `max.message.bytes` above 1,000.
     /// - Without the `DESCRIBE_CONFIGS` ACL, with compression in librdkafka, or if the topic recompresses, Millstream
     ///   learns the limit from the broker's rejections. Each costs an abort, which causes duplicates under
-    ///   at-least-once. About 20 in one commit interval stop the thread.
+    ///   at-least-once. If the topic recompresses, a record that is larger than a rejected one both before and after the
+    ///   producer's compression counts as too large, although it might fit.
     /// - librdkafka cannot split a batch. If a topic rejects one as too large, the thread aborts, and the application
     ///   halves `batch.size` for all topics until it restarts. To avoid these aborts, set it below `max.message.bytes`.
     Production,

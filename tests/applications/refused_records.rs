@@ -1,11 +1,16 @@
 //! When the producer or the broker rejects an output record, either the production exception handler skips the record,
 //! or the error names the input record that caused it.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use crate::support::{PARTITIONS, RawWriter, records_in, skip_rejected, start_app, until};
 use millstream::{
     CloseOptions, Error, KafkaStreams, ProcessingGuarantee,
+    client::ClusterExt,
     cluster::{Isolation, memory::MemoryCluster},
     dsl::prelude::*,
 };
@@ -90,5 +95,101 @@ async fn rejection_error_names_the_input_record() {
             let input_record = (error.context().topic.as_deref(), error.context().offset);
             assert_eq!(input_record, (Some("orders"), Some(2)), "{error}");
         }
+    }
+}
+
+/// Writes the updates of a table of `rows` to a compacted topic, which rejects the row "bad" because it loses its key.
+/// An unrelated task, which has nothing to restore after an abort, commits all the time. Returns the instance's error.
+async fn run_beside_other_commits(guarantee: ProcessingGuarantee, value: fn() -> String) -> Option<Error> {
+    let cluster = MemoryCluster::new();
+    for topic in ["rows", "ticks", "tocks"] {
+        cluster.create_topic(topic, 1, &[]).unwrap();
+    }
+    cluster
+        .create_topic("out", 1, &[("cleanup.policy", "compact")])
+        .unwrap();
+    let builder = StreamsBuilder::new();
+    let rows = builder.stream::<String, String>("rows");
+    let rows = rows.to_table_with(Materialized::named("rows").in_memory()).to_stream();
+    rows.map(move |key, _| ((key != "bad").then(|| key.clone()), value()))
+        .to("out");
+    builder.stream::<Option<String>, String>("ticks").to("tocks");
+    let dir = tempfile::tempdir().unwrap();
+    let starting = KafkaStreams::builder("rows")
+        .processing_guarantee(guarantee)
+        .commit_interval(Duration::from_millis(1))
+        .handlers(skip_rejected(None))
+        .state_dir(dir.path());
+    let app = start_app(starting, &cluster, builder.build().unwrap()).await;
+    let (mut rows, mut ticks) = (RawWriter::new(&cluster, "rows"), RawWriter::new(&cluster, "ticks"));
+    for key in 0..20_000 {
+        rows.send(0, Some(key.to_string().as_bytes()), Some(b"v"), None);
+    }
+    rows.flush();
+    app.until_caught_up(Duration::from_secs(60)).await.unwrap();
+    for key in ["bad", "last"] {
+        rows.send(0, Some(key.as_bytes()), Some(b"v"), None);
+    }
+    rows.flush();
+    until("the last row is written or the instance stops", || {
+        ticks.send(0, None, Some(b"tick"), None);
+        ticks.flush();
+        records_in(&cluster, "out", Isolation::ReadCommitted) > 20_000 || app.state().is_final()
+    })
+    .await;
+    let error = app.error();
+    app.close(CloseOptions::default()).await.ok();
+    error
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejection_is_remembered_across_the_commits_of_other_tasks() {
+    for guarantee in GUARANTEES {
+        let error = run_beside_other_commits(guarantee, String::new).await;
+        assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejected_record_that_differs_on_each_attempt_stops_the_instance() {
+    static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
+    let attempt = || ATTEMPTS.fetch_add(1, Ordering::Relaxed).to_string();
+    let error = run_beside_other_commits(ProcessingGuarantee::ExactlyOnce, attempt).await;
+    let error = error.unwrap().to_string();
+    assert!(
+        error.contains("topic out") && error.contains("differs each time"),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_number_of_rejected_records_can_be_skipped() {
+    for guarantee in GUARANTEES {
+        let cluster = MemoryCluster::new();
+        cluster.create_topic("in", 1, &[]).unwrap();
+        cluster
+            .create_topic("out", 8, &[("cleanup.policy", "compact")])
+            .unwrap();
+        let builder = StreamsBuilder::new();
+        builder.stream::<Option<String>, String>("in").to("out");
+        let dir = tempfile::tempdir().unwrap();
+        let starting = KafkaStreams::builder("copy")
+            .processing_guarantee(guarantee)
+            .handlers(skip_rejected(None))
+            .state_dir(dir.path());
+        let app = start_app(starting, &cluster, builder.build().unwrap()).await;
+        let (mut input, mut expected) = (RawWriter::new(&cluster, "in"), BTreeSet::new());
+        for n in 0..100 {
+            let text = n.to_string();
+            input.send(0, None, Some(text.as_bytes()), None);
+            input.send(0, Some(text.as_bytes()), Some(b"valid"), None);
+            expected.insert(text);
+        }
+        input.flush();
+        app.until_caught_up(Duration::from_secs(120)).await.unwrap();
+        app.close(CloseOptions::default()).await.unwrap();
+        let written = cluster.read("out", StringSerde, StringSerde).unwrap();
+        assert!(written.len() == expected.len() || guarantee == ProcessingGuarantee::AtLeastOnce);
+        assert_eq!(BTreeSet::from_iter(written.into_iter().map(|(key, _)| key)), expected);
     }
 }

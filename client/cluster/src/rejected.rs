@@ -18,8 +18,7 @@ impl RecordPrint {
         let mut hasher = DefaultHasher::new();
         // With librdkafka, timestamp 0 is written as 1, so both must have the same fingerprint.
         let timestamp = timestamp.map(|time| time.max(1));
-        // librdkafka may return an empty key or value as null.
-        (key.unwrap_or_default(), value.unwrap_or_default(), timestamp).hash(&mut hasher);
+        (key, value, timestamp).hash(&mut hasher);
         Self(hasher.finish())
     }
 }
@@ -73,5 +72,10 @@ mod tests {
         ] {
             assert_ne!(print, other);
         }
+        // A compacted topic rejects a null key, but not an empty one.
+        assert_ne!(
+            RecordPrint::of(None, None, None),
+            RecordPrint::of(Some(b""), None, None)
+        );
     }
 }

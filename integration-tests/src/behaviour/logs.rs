@@ -148,14 +148,14 @@ pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNa
 }
 
 /// A record exceeds the topic's `max.message.bytes`. Either sending fails with `ErrorClass::Refused`, or `take_refused`
-/// identifies the record afterwards.
+/// identifies the record afterwards, with its timestamp and its empty key.
 pub fn rejected_record_is_identified(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     let topic = TopicInfo::new(&names.topic("t"), 1, -1, &[("max.message.bytes", "200")]);
     create_topics_with(cluster, &[topic])?;
     let mut producer = producer(cluster)?;
     let value: String = (0..1_000).map(|n: u32| n.to_string()).collect();
-    let (key, value, timestamp) = (Some(&b"k"[..]), Some(value.as_bytes()), 1_700_000_000_000);
+    let (key, value, timestamp) = (Some(&b""[..]), Some(value.as_bytes()), 1_700_000_000_000);
     let record = ProducerRecord::new(producer.topic(&partition.topic)?, 0, key, value).with_timestamp(timestamp);
     let sent = send_record(&mut *producer, &record).and_then(|()| flush(&mut *producer));
     if sent.err().ok_or("the record was written")?.class != ErrorClass::Refused {

@@ -14,7 +14,8 @@ use std::{
 
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
-    RefusedRecord, Result, Sent, Step, Throttling, TopicHandle, TopicPartition, Waker, codes::TIMED_OUT,
+    RefusedRecord, Result, Sent, Step, Throttling, TopicHandle, TopicPartition, Waker,
+    codes::{INVALID_RECORD, TIMED_OUT},
     failpoint::fail_point,
 };
 use rustc_hash::FxHashMap;
@@ -296,10 +297,16 @@ impl Producer for RdProducer {
         }
         let to_refused_record = |report: &Refused| {
             let partition = TopicPartition::new(self.topic_name(report.topic), report.partition);
-            let record = RefusedRecord::new(partition, report.print, with_code(&describe(report.code), report.code));
-            // A batch is rejected as a whole. If the broker names the offending record, librdkafka fails the others
-            // with a different code, and they are not listed here. A record is therefore certainly the cause only if it
-            // is the only listed record of its partition.
+            // librdkafka does not pass on the broker's explanation.
+            let hint = match report.code {
+                INVALID_RECORD => "; for example, a compacted topic rejects a record without a key",
+                _ => "",
+            };
+            let (topic, cause) = (&partition.topic, with_code(&describe(report.code), report.code));
+            let message = format!("{topic}-{} has rejected a record: {cause}{hint}", report.partition);
+            let record = RefusedRecord::new(partition, report.print, message);
+            // A batch is rejected as a whole, and librdkafka often gives all its records the same code. A record is
+            // therefore certainly the cause only if it is the only listed record of its partition.
             if counts.get(&(report.topic, report.partition)) == Some(&1) {
                 record
             } else {

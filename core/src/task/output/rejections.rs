@@ -5,18 +5,24 @@
 //! production handler sees its operator and input, and where skipping it affects no other record.
 //!
 //! Some brokers reject a whole batch because of one record. Each record of such a batch is sent alone on the retry.
+//!
+//! The retry can take several commits, and other tasks commit while the record's own task is restored. So a record is
+//! forgotten only at a commit that follows its recurrence, or once it is overdue.
 
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, sync::Arc, time::Duration};
 
 use rustc_hash::FxHashMap;
 
 use crate::cluster::{ClusterError, ErrorClass, ProducerRecord, RecordPrint, RefusedRecord, TopicPartition};
 
 /// The maximum number of remembered records. Further ones are rejected and remembered in a later attempt.
-const MAX_RECORDS: usize = 10_000;
-/// The maximum number of consecutive attempts in which only new records are rejected. Beyond it, the output is assumed
-/// to differ on every attempt, so retrying would never end.
-const MAX_UNMATCHED_ATTEMPTS: u32 = 5;
+const MAX_RECORDS: usize = 200_000;
+/// How often a partition may reject records while no retry makes progress. Beyond that, the output is assumed to differ
+/// on every attempt, so retrying would never end.
+const MAX_FUTILE_ATTEMPTS: u32 = 5;
+/// How long a record may take to recur while all tasks run. Some never do, such as an intermediate result that the record
+/// cache omits on the retry.
+const RECURRENCE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Identifies a record. It excludes the partition, because a record without a key may go to another one on the retry.
 type RecordIdentity = (Arc<str>, RecordPrint);
@@ -29,14 +35,28 @@ pub(super) struct Rejections {
 #[derive(Default)]
 struct RejectedRecords {
     records: FxHashMap<RecordIdentity, Rejection>,
-    /// Whether a remembered record has recurred since the last rejection.
-    has_recurred: bool,
-    unmatched_attempts: u32,
+    /// The rejections by each partition since a retry last made progress: it found the cause in a rejected batch, or
+    /// reached a rejected record for the first time.
+    futile_attempts: FxHashMap<TopicPartition, u32>,
+    /// The time of the first commit since the last rejection from which on all tasks were running.
+    running_since: Option<Duration>,
 }
 
 struct Rejection {
     message: String,
-    certain: bool,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// Its batch was rejected.
+    Suspect,
+    /// The record itself was rejected, and has not recurred.
+    Expected,
+    /// It has recurred since the last commit or abort.
+    Handled,
+    /// It has recurred, but that work was aborted.
+    Undone,
 }
 
 /// The result of looking up a record.
@@ -54,37 +74,50 @@ impl Rejections {
         self.known.borrow().records.is_empty()
     }
 
+    /// Returns whether a record was refused since the last commit or abort.
+    pub(super) fn has_refused(&self) -> bool {
+        (self.known.borrow().records.values()).any(|record| record.state == State::Handled)
+    }
+
     /// Remembers rejected records. Returns whether reprocessing the input can help.
     pub(super) fn remember(&self, refused: Vec<RefusedRecord>) -> bool {
-        if refused.is_empty() {
+        let Some(partition) = refused.first().map(|record| record.partition.clone()) else {
             return false;
-        }
-        let known = &mut *self.known.borrow_mut();
-        known.unmatched_attempts = if known.has_recurred || known.records.is_empty() {
-            0
-        } else {
-            known.unmatched_attempts + 1
         };
-        known.has_recurred = false;
+        let known = &mut *self.known.borrow_mut();
+        known.running_since = None;
         for record in refused {
             let key = (record.partition.topic, record.print);
-            if known.records.len() < MAX_RECORDS || known.records.contains_key(&key) {
-                let (message, certain) = (record.message, record.certain);
-                known.records.insert(key, Rejection { message, certain });
+            let earlier = known.records.get(&key).map(|earlier| earlier.state);
+            if record.certain && earlier == Some(State::Suspect) {
+                known.futile_attempts.clear();
+            }
+            if earlier.map_or(known.records.len() < MAX_RECORDS, |state| state == State::Suspect) {
+                let state = if record.certain {
+                    State::Expected
+                } else {
+                    State::Suspect
+                };
+                let message = record.message;
+                known.records.insert(key, Rejection { message, state });
             }
         }
-        known.unmatched_attempts < MAX_UNMATCHED_ATTEMPTS
+        let attempts = known.futile_attempts.entry(partition).or_default();
+        *attempts += 1;
+        *attempts <= MAX_FUTILE_ATTEMPTS
     }
 
     pub(super) fn look_up(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Verdict {
         let known = &mut *self.known.borrow_mut();
-        let Some(refused) = known.records.get(&key(topic, record)) else {
+        let Some(refused) = known.records.get_mut(&key(topic, record)) else {
             return Verdict::NotRejected;
         };
-        known.has_recurred = true;
-        if !refused.certain {
-            return Verdict::Suspect;
+        match refused.state {
+            State::Suspect => return Verdict::Suspect,
+            State::Expected => known.futile_attempts.clear(),
+            State::Handled | State::Undone => {}
         }
+        refused.state = State::Handled;
         let error = ClusterError::new(ErrorClass::Refused, 0, refused.message.clone());
         Verdict::Refused(error.at(TopicPartition::new(topic.clone(), record.partition)))
     }
@@ -94,10 +127,24 @@ impl Rejections {
         self.known.borrow_mut().records.remove(&key(topic, record));
     }
 
-    /// Clears all entries after a commit, because their input will not be reprocessed.
-    pub(super) fn clear(&self) {
-        if !self.is_empty() {
-            self.known.take();
+    pub(super) fn aborted(&self) {
+        let known = &mut *self.known.borrow_mut();
+        for record in known
+            .records
+            .values_mut()
+            .filter(|record| record.state == State::Handled)
+        {
+            record.state = State::Undone;
+        }
+    }
+
+    /// Forgets the records whose input has been reprocessed, and those that are overdue.
+    pub(super) fn committed(&self, now: Duration, are_all_tasks_running: bool) {
+        let known = &mut *self.known.borrow_mut();
+        known.records.retain(|_, record| record.state != State::Handled);
+        known.running_since = are_all_tasks_running.then(|| known.running_since.unwrap_or(now));
+        if known.records.is_empty() || known.running_since.is_some_and(|since| now > since + RECURRENCE_PERIOD) {
+            *known = RejectedRecords::default();
         }
     }
 }
@@ -109,7 +156,9 @@ fn key(topic: &Arc<str>, record: &ProducerRecord<'_>) -> RecordIdentity {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_UNMATCHED_ATTEMPTS, Rejections, Verdict};
+    use std::time::Duration;
+
+    use super::{MAX_FUTILE_ATTEMPTS, RECURRENCE_PERIOD, Rejections, Verdict};
     use crate::cluster::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle, TopicPartition};
 
     fn record(value: &[u8]) -> ProducerRecord<'_> {
@@ -121,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn rejected_record_is_remembered_until_the_next_commit() {
+    fn rejected_record_is_remembered_until_the_commit_after_it_recurs() {
         let rejections = Rejections::default();
         assert!(rejections.remember(vec![refused(b"large")]));
         let topic = "out".into();
@@ -132,7 +181,7 @@ mod tests {
         assert!(
             matches!(rejections.look_up(&topic, &record(b"large")), Verdict::Refused(e) if e.message == "too large")
         );
-        rejections.clear();
+        rejections.committed(Duration::ZERO, true);
         assert!(matches!(
             rejections.look_up(&topic, &record(b"large")),
             Verdict::NotRejected
@@ -158,7 +207,40 @@ mod tests {
     fn retries_stop_if_rejected_records_never_recur() {
         let rejections = Rejections::default();
         let should_continue = |n: u32| rejections.remember(vec![refused(&n.to_be_bytes())]);
-        assert!((0..MAX_UNMATCHED_ATTEMPTS).all(should_continue));
-        assert!(!should_continue(MAX_UNMATCHED_ATTEMPTS));
+        assert!((0..MAX_FUTILE_ATTEMPTS).all(should_continue));
+        assert!(!should_continue(MAX_FUTILE_ATTEMPTS));
+    }
+
+    #[test]
+    fn neither_commits_nor_recurring_neighbours_prolong_futile_retries() {
+        let (rejections, topic) = (Rejections::default(), "out".into());
+        assert!(rejections.remember(vec![refused(b"known")]));
+        let should_continue = |n: u32| {
+            assert!(matches!(
+                rejections.look_up(&topic, &record(b"known")),
+                Verdict::Refused(_)
+            ));
+            rejections.look_up(&topic, &record(b"valid"));
+            rejections.clear_suspect(&topic, &record(b"valid"));
+            let batch = [refused(b"valid"), refused(&n.to_be_bytes())];
+            let helps = rejections.remember(batch.map(RefusedRecord::in_a_batch).into());
+            rejections.aborted();
+            rejections.committed(Duration::ZERO, true);
+            helps
+        };
+        assert!((0..MAX_FUTILE_ATTEMPTS).all(should_continue));
+        assert!(!should_continue(MAX_FUTILE_ATTEMPTS));
+    }
+
+    #[test]
+    fn a_record_that_never_recurs_is_forgotten_once_all_tasks_have_run_for_a_while() {
+        let rejections = Rejections::default();
+        assert!(rejections.remember(vec![refused(b"intermediate")]));
+        for (periods, are_running) in [(0, true), (2, false), (4, true), (5, true)] {
+            rejections.committed(RECURRENCE_PERIOD * periods, are_running);
+            assert!(!rejections.is_empty(), "{periods}");
+        }
+        rejections.committed(RECURRENCE_PERIOD * 6, true);
+        assert!(rejections.is_empty());
     }
 }

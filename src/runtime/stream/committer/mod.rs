@@ -178,7 +178,9 @@ impl Committer {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
-        has_uncommitted_work && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
+        // One rejected record is often followed by others, and each abort would repeat the work on all earlier ones.
+        let is_early = commits_early || self.output.is_retrying();
+        has_uncommitted_work && (is_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
     /// Sends held changelog records while the thread is idle. Under at-least-once, a changelog record is held until the
@@ -296,6 +298,7 @@ impl Committer {
             Outcome::Ready => {}
             Outcome::Committed => {
                 self.aborts_in_a_row = 0;
+                self.output.committed(now.elapsed, tasks.are_all_running());
                 self.limit.committed(now.elapsed);
                 self.idle_commit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
@@ -385,7 +388,8 @@ impl Committer {
     ) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         // A member that the group has removed fails every commit until a heartbeat makes it rejoin. That can take long,
-        // so these aborts increase the backoff but never reach `MAX_ABORTS`. Neither do those that a quota has caused.
+        // so these aborts increase the backoff but never reach `MAX_ABORTS`. Neither do those that a quota or a
+        // rejected record has caused.
         let rejected_as = self
             .link
             .shared
@@ -393,7 +397,8 @@ impl Committer {
             .filter(|_| REMOVED_MEMBER_ERRORS.contains(&cause.code));
         let awaits_heartbeat = rejected_as.is_some() && rejected_as == self.rejected_as;
         self.rejected_as = rejected_as;
-        if !(awaits_heartbeat || is_throttled) || self.aborts_in_a_row < BACKOFF_STEPS {
+        let is_rejection = self.output.take_rejection_abort();
+        if !(awaits_heartbeat || is_throttled || is_rejection) || self.aborts_in_a_row < BACKOFF_STEPS {
             self.aborts_in_a_row += 1;
         }
         if self.cx.config.exactly_once() {

@@ -75,6 +75,8 @@ pub struct Output {
     pub wall_ms: Cell<i64>,
     /// Whether the last records were rejected with `INVALID_TIMESTAMP`.
     invalid_timestamp: Cell<bool>,
+    /// Whether a rejection has failed the work since the last commit, and a retry can help.
+    is_abort_by_rejection: Cell<bool>,
     overlap: overlap::Overlap,
 }
 
@@ -108,6 +110,7 @@ impl Output {
             written: FxHashMap::default(),
             wall_ms: Cell::new(0),
             invalid_timestamp: Cell::new(false),
+            is_abort_by_rejection: Cell::new(false),
             overlap: overlap::Overlap::default(),
         };
         output.renew()?;
@@ -124,6 +127,7 @@ impl Output {
     pub fn renew(&self) -> Result<()> {
         self.collect_acknowledged();
         self.overlap.discard_held_output();
+        self.rejections.aborted();
         // Drop the old producer first: two incarnations must never coexist.
         *self.producer.borrow_mut() = None;
         self.producer_generation
@@ -333,15 +337,20 @@ impl Output {
             return error;
         }
         let rejected = self.with_producer(|p| Ok(p.take_refused())).unwrap_or_default();
-        if !rejected.is_empty() {
+        if let Some(first) = rejected.first() {
             self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
-        }
-        let too_large = rejected.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
-        if too_large.is_some_and(|record| self.limits.borrow_mut().record_too_large(&record.partition.topic))
-            || self.rejections.remember(rejected)
-        {
-            tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
-            error.class = ErrorClass::AbortTransaction;
+            let is_too_large = error.code == MESSAGE_TOO_LARGE;
+            if is_too_large && self.limits.borrow_mut().record_too_large(&first.partition.topic)
+                || self.rejections.remember(rejected)
+            {
+                tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
+                self.is_abort_by_rejection.set(true);
+                error.class = ErrorClass::AbortTransaction;
+            } else {
+                error.message += "; the rejected output differs each time that its input is processed, so the production \
+                                  handler cannot skip it: correct or filter out such records";
+                error.class = ErrorClass::Fatal;
+            }
         }
         self.error.borrow_mut().get_or_insert_with(|| error.clone());
         error
@@ -349,7 +358,22 @@ impl Output {
 
     /// Returns whether the broker has rejected a record's timestamp since the last commit.
     pub fn has_rejected_timestamp(&self) -> bool {
-        self.invalid_timestamp.get() && !self.rejections.is_empty()
+        self.invalid_timestamp.get() && self.rejections.has_refused()
+    }
+
+    /// Returns whether rejected records are expected to recur.
+    pub fn is_retrying(&self) -> bool {
+        !self.rejections.is_empty()
+    }
+
+    /// Returns whether a rejection has caused the last abort. `rejections.rs` limits the number of such aborts.
+    pub fn take_rejection_abort(&self) -> bool {
+        self.is_abort_by_rejection.take()
+    }
+
+    /// Call this after each successful commit.
+    pub fn committed(&self, now: Duration, are_all_tasks_running: bool) {
+        self.rejections.committed(now, are_all_tasks_running);
     }
 
     /// Returns the error that made the producer unusable, if any.
@@ -429,7 +453,6 @@ impl Output {
             if super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))? {
                 return self.poll_flush();
             }
-            self.rejections.clear();
             self.limits.borrow_mut().committed();
         }
         Ok(step)
@@ -441,7 +464,6 @@ impl Output {
         }
         let step = self.track_error(self.with_producer(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
-            self.rejections.clear();
             self.limits.borrow_mut().committed();
             self.in_transaction.set(false);
         }

@@ -75,7 +75,7 @@ impl Output {
     /// transaction was then aborted and its input is being reprocessed. The record must be sent immediately, so that
     /// the production exception handler sees the error.
     pub fn can_overlap(&self) -> bool {
-        self.rejections.is_empty()
+        !self.is_retrying()
     }
 
     pub fn held_bytes(&self) -> usize {
