@@ -22,6 +22,8 @@ enum Reaction {
 }
 use Reaction::{Fails, Recovers};
 
+const MESSAGE_TOO_LARGE: i16 = 10;
+
 /// The codes with which the transaction coordinator can reject a request within a transaction.
 const TRANSACTION_COORDINATOR_CODES: &[(i16, Reaction)] = &[
     (14, Recovers), // COORDINATOR_LOAD_IN_PROGRESS
@@ -44,8 +46,8 @@ const CODES: [(i16, &[(i16, Reaction)]); 11] = [
             (47, Recovers), // INVALID_PRODUCER_EPOCH
             (48, Recovers), // INVALID_TXN_STATE
             (59, Recovers), // UNKNOWN_PRODUCER_ID
-            (10, Fails),    // MESSAGE_TOO_LARGE
-            (29, Fails),    // TOPIC_AUTHORIZATION_FAILED
+            (MESSAGE_TOO_LARGE, Fails),
+            (29, Fails), // TOPIC_AUTHORIZATION_FAILED
         ],
     ),
     (
@@ -143,7 +145,9 @@ fn error_codes(s: &mut Execution<'_>) -> ChaosResult {
         s.env.random_pause(50, 400);
         let (api_key, code, reaction) = all[((first + round) as usize) % all.len()];
         let rule = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&app.client(0));
-        let armed = s.env.proxy.arm(rule);
+        // After a single MESSAGE_TOO_LARGE, a client may recover with smaller batches.
+        let times = if code == MESSAGE_TOO_LARGE { u64::MAX } else { 1 };
+        let armed = s.env.proxy.arm(rule.times(times));
         if START_UP_APIS.contains(&api_key) {
             app.kill(0)?;
             app.start(0, &[])?;
@@ -159,6 +163,7 @@ fn error_codes(s: &mut Execution<'_>) -> ChaosResult {
                 let message = format!("code {code} of API {api_key}: the instance ended without an error");
                 s.outcome.violation(message);
             }
+            drop(armed);
             app.start(0, &[])?;
         }
         app.wait_until_running(0)?;
