@@ -193,3 +193,44 @@ async fn any_number_of_rejected_records_can_be_skipped() {
         assert_eq!(BTreeSet::from_iter(written.into_iter().map(|(key, _)| key)), expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rejected_update_is_skipped_although_the_cache_flushes_another_one_on_each_attempt() {
+    let cluster = MemoryCluster::new();
+    cluster.create_topic("in", 1, &[]).unwrap();
+    cluster
+        .create_topic("out", 1, &[("cleanup.policy", "compact")])
+        .unwrap();
+    let builder = StreamsBuilder::new();
+    let counts = builder
+        .stream::<String, String>("in")
+        .group_by_key()
+        .count()
+        .to_stream();
+    // The first results for "bad" each write more input, so that the retry has counted further when it commits.
+    let (input, added) = (cluster.clone(), AtomicU32::new(0));
+    let without_bad_key = move |key: &String, count: &Option<i64>| {
+        if key == "bad" && added.fetch_add(1, Ordering::Relaxed) < 10 {
+            input
+                .write("in", StringSerde, StringSerde, [("bad", "v"), ("good", "v")])
+                .unwrap();
+        }
+        ((key != "bad").then(|| key.clone()), count.unwrap_or(0))
+    };
+    counts.map(without_bad_key).to("out");
+    let dir = tempfile::tempdir().unwrap();
+    let starting = KafkaStreams::builder("counts")
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .handlers(skip_rejected(None))
+        .state_dir(dir.path());
+    let app = start_app(starting, &cluster, builder.build().unwrap()).await;
+    cluster.write("in", StringSerde, StringSerde, [("bad", "v")]).unwrap();
+    let last = || cluster.read("out", StringSerde, I64Serde).unwrap().pop();
+    let expected = Some(("good".to_owned(), 10));
+    until("all are counted or the instance stops", || {
+        last() == expected || app.state().is_final()
+    })
+    .await;
+    assert_eq!(app.error().map(|e| e.to_string()), None);
+    app.close(CloseOptions::default()).await.unwrap();
+}

@@ -7,7 +7,7 @@
 //! Some brokers reject a whole batch because of one record. Each record of such a batch is sent alone on the retry.
 //!
 //! The retry can take several commits, and other tasks commit while the record's own task is restored. So a record is
-//! forgotten only at a commit that follows its recurrence, or once it is overdue.
+//! forgotten only at a commit that follows its recurrence, however long that takes.
 
 use std::{cell::RefCell, sync::Arc, time::Duration};
 
@@ -20,9 +20,9 @@ const MAX_RECORDS: usize = 200_000;
 /// How often a partition may reject records while no retry makes progress. Beyond that, the output is assumed to differ
 /// on every attempt, so retrying would never end.
 const MAX_FUTILE_ATTEMPTS: u32 = 5;
-/// How long a record may take to recur while all tasks run. Some never do, such as an intermediate result that the record
-/// cache omits on the retry.
-const RECURRENCE_PERIOD: Duration = Duration::from_secs(30);
+/// How long a retry lasts at most while all tasks run. It slows the thread down, and some records never recur, for example
+/// because their task has moved.
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
 /// Identifies a record. It excludes the partition, because a record without a key may go to another one on the retry.
 type RecordIdentity = (Arc<str>, RecordPrint);
@@ -35,11 +35,15 @@ pub(super) struct Rejections {
 #[derive(Default)]
 struct RejectedRecords {
     records: FxHashMap<RecordIdentity, Rejection>,
+    /// Whether one of them is in the state `Handled`.
+    has_refused: bool,
     /// The rejections by each partition since a retry last made progress: it found the cause in a rejected batch, or
     /// reached a rejected record for the first time.
     futile_attempts: FxHashMap<TopicPartition, u32>,
     /// The time of the first commit since the last rejection from which on all tasks were running.
     running_since: Option<Duration>,
+    /// Whether the records have not recurred within [`RETRY_PERIOD`].
+    are_overdue: bool,
 }
 
 struct Rejection {
@@ -74,9 +78,14 @@ impl Rejections {
         self.known.borrow().records.is_empty()
     }
 
+    /// Returns whether records are expected to recur soon.
+    pub(super) fn is_retrying(&self) -> bool {
+        !self.is_empty() && !self.known.borrow().are_overdue
+    }
+
     /// Returns whether a record was refused since the last commit or abort.
     pub(super) fn has_refused(&self) -> bool {
-        (self.known.borrow().records.values()).any(|record| record.state == State::Handled)
+        self.known.borrow().has_refused
     }
 
     /// Remembers rejected records. Returns whether reprocessing the input can help.
@@ -85,6 +94,9 @@ impl Rejections {
             return false;
         };
         let known = &mut *self.known.borrow_mut();
+        if std::mem::take(&mut known.are_overdue) && known.records.len() >= MAX_RECORDS {
+            known.records.clear();
+        }
         known.running_since = None;
         for record in refused {
             let key = (record.partition.topic, record.print);
@@ -117,7 +129,7 @@ impl Rejections {
             State::Expected => known.futile_attempts.clear(),
             State::Handled | State::Undone => {}
         }
-        refused.state = State::Handled;
+        (refused.state, known.has_refused) = (State::Handled, true);
         let error = ClusterError::new(ErrorClass::Refused, 0, refused.message.clone());
         Verdict::Refused(error.at(TopicPartition::new(topic.clone(), record.partition)))
     }
@@ -129,6 +141,7 @@ impl Rejections {
 
     pub(super) fn aborted(&self) {
         let known = &mut *self.known.borrow_mut();
+        known.has_refused = false;
         for record in known
             .records
             .values_mut()
@@ -138,12 +151,15 @@ impl Rejections {
         }
     }
 
-    /// Forgets the records whose input has been reprocessed, and those that are overdue.
+    /// Forgets the records whose input has been reprocessed.
     pub(super) fn committed(&self, now: Duration, are_all_tasks_running: bool) {
         let known = &mut *self.known.borrow_mut();
-        known.records.retain(|_, record| record.state != State::Handled);
+        if std::mem::take(&mut known.has_refused) {
+            known.records.retain(|_, record| record.state != State::Handled);
+        }
         known.running_since = are_all_tasks_running.then(|| known.running_since.unwrap_or(now));
-        if known.records.is_empty() || known.running_since.is_some_and(|since| now > since + RECURRENCE_PERIOD) {
+        known.are_overdue |= known.running_since.is_some_and(|since| now > since + RETRY_PERIOD);
+        if known.records.is_empty() {
             *known = RejectedRecords::default();
         }
     }
@@ -158,7 +174,7 @@ fn key(topic: &Arc<str>, record: &ProducerRecord<'_>) -> RecordIdentity {
 mod tests {
     use std::time::Duration;
 
-    use super::{MAX_FUTILE_ATTEMPTS, RECURRENCE_PERIOD, Rejections, Verdict};
+    use super::{MAX_FUTILE_ATTEMPTS, RETRY_PERIOD, Rejections, Verdict};
     use crate::cluster::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle, TopicPartition};
 
     fn record(value: &[u8]) -> ProducerRecord<'_> {
@@ -206,7 +222,13 @@ mod tests {
     #[test]
     fn retries_stop_if_rejected_records_never_recur() {
         let rejections = Rejections::default();
-        let should_continue = |n: u32| rejections.remember(vec![refused(&n.to_be_bytes())]);
+        let should_continue = |n: u32| {
+            // As with a punctuation that is due only rarely.
+            for periods in [2 * n, 2 * n + 2] {
+                rejections.committed(RETRY_PERIOD * periods, true);
+            }
+            rejections.remember(vec![refused(&n.to_be_bytes())])
+        };
         assert!((0..MAX_FUTILE_ATTEMPTS).all(should_continue));
         assert!(!should_continue(MAX_FUTILE_ATTEMPTS));
     }
@@ -233,14 +255,18 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_never_recurs_is_forgotten_once_all_tasks_have_run_for_a_while() {
+    fn the_retry_ends_once_all_tasks_have_run_for_a_while_but_the_record_stays_known() {
         let rejections = Rejections::default();
-        assert!(rejections.remember(vec![refused(b"intermediate")]));
+        assert!(rejections.remember(vec![refused(b"slow")]));
         for (periods, are_running) in [(0, true), (2, false), (4, true), (5, true)] {
-            rejections.committed(RECURRENCE_PERIOD * periods, are_running);
-            assert!(!rejections.is_empty(), "{periods}");
+            rejections.committed(RETRY_PERIOD * periods, are_running);
+            assert!(rejections.is_retrying(), "{periods}");
         }
-        rejections.committed(RECURRENCE_PERIOD * 6, true);
-        assert!(rejections.is_empty());
+        rejections.committed(RETRY_PERIOD * 6, true);
+        assert!(!rejections.is_retrying());
+        assert!(matches!(
+            rejections.look_up(&"out".into(), &record(b"slow")),
+            Verdict::Refused(_)
+        ));
     }
 }

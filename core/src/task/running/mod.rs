@@ -151,6 +151,9 @@ impl Task {
 pub fn with_rejected_timestamp(error: Error, task: Option<&Task>) -> Error {
     let jump = task.and_then(|task| task.graph().context().last_time_jump());
     let cause = jump.map(|jump| format!(" after {jump}")).unwrap_or_default();
-    let context = format!("the broker rejected a timestamp (INVALID_TIMESTAMP){cause}");
+    let context = format!(
+        "the broker rejected a timestamp (INVALID_TIMESTAMP, see message.timestamp.before.max.ms and \
+         message.timestamp.after.max.ms of the topic){cause}"
+    );
     error.after(&context).advised(INVALID_TIMESTAMP)
 }

@@ -257,27 +257,33 @@ impl Output {
     /// Sends a record. An error of class `Refused` affects only this record.
     #[inline(always)]
     pub(super) fn send(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+        if !self.rejections.is_empty() && self.send_if_suspect(topic, record)? {
+            return Ok(());
+        }
         if self.overlap.is_holding() && self.hold(record)? {
             return Ok(());
         }
         self.ensure_begun()?;
-        if self.rejections.is_empty() {
-            return self.enqueue(record);
-        }
-        self.send_after_rejection(topic, record)
+        self.enqueue(record)
     }
 
+    /// Fails if the record was rejected before. Returns whether it was in a rejected batch, and has now been sent alone.
     #[cold]
-    fn send_after_rejection(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
+    fn send_if_suspect(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
+        if let Some(error) = self.error() {
+            return Err(error);
+        }
         match self.rejections.look_up(topic, record) {
-            Verdict::NotRejected => self.enqueue(record),
+            Verdict::NotRejected => Ok(false),
             Verdict::Refused(error) => Err(error),
             Verdict::Suspect => {
+                self.await_commit()?;
+                self.ensure_begun()?;
                 self.await_acknowledgements()?;
                 self.enqueue(record)?;
                 self.await_acknowledgements()?;
                 self.rejections.clear_suspect(topic, record);
-                Ok(())
+                Ok(true)
             }
         }
     }
@@ -361,9 +367,9 @@ impl Output {
         self.invalid_timestamp.get() && self.rejections.has_refused()
     }
 
-    /// Returns whether rejected records are expected to recur.
+    /// Returns whether rejected records are expected to recur soon.
     pub fn is_retrying(&self) -> bool {
-        !self.rejections.is_empty()
+        self.rejections.is_retrying()
     }
 
     /// Returns whether a rejection has caused the last abort. `rejections.rs` limits the number of such aborts.
@@ -415,9 +421,8 @@ impl Output {
     /// Returns whether tasks may add to `released_changes` between commits. It returns true at most every 250 ms,
     /// because sending those records requires a producer flush, and frequent flushes make batches small.
     pub fn accepts_changes(&self, now: Duration) -> bool {
-        let is_due = now >= self.next_release_at.get()
-            && self.released_changes.borrow().is_empty()
-            && self.rejections.is_empty();
+        let is_due =
+            now >= self.next_release_at.get() && self.released_changes.borrow().is_empty() && !self.is_retrying();
         if is_due {
             self.next_release_at.set(now + Duration::from_millis(250));
         }

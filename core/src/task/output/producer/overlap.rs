@@ -72,8 +72,7 @@ impl Output {
     }
 
     /// Returns whether records may be held. Returns false after a broker has rejected an output record. The
-    /// transaction was then aborted and its input is being reprocessed. The record must be sent immediately, so that
-    /// the production exception handler sees the error.
+    /// transaction was then aborted and its input is being reprocessed, in transactions that should stay small.
     pub fn can_overlap(&self) -> bool {
         !self.is_retrying()
     }
