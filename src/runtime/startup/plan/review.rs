@@ -65,9 +65,10 @@ impl<'a> Review<'a> {
             let all = format_list(self.changes.iter().map(|change| &change.what));
             plan.rejections.push(changed(format!("{CHANGES_DISABLED}: {all}")));
         }
-        plan.needs_empty_group = self.non_rolling_change().is_some();
+        let non_rolling_change = self.non_rolling_change();
+        plan.needs_empty_group = non_rolling_change.is_some();
         // Count the members before looking at the data. A member that leaves meanwhile may write more first.
-        if let Some(Change { what, .. }) = self.non_rolling_change()
+        if let Some(Change { what, .. }) = non_rolling_change
             && facts.has_members()?
         {
             let message = format!(
