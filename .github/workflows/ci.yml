@@ -28,7 +28,16 @@ jobs:
       - name: Select the minimum supported Rust version
         run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
       - run: cargo xtask test --keep-going ${{ matrix.options }}
-      - run: cargo xtask test --only api
+
+  dependencies:
+    # A new advisory must not fail an unrelated change.
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo install --locked cargo-deny
+      - run: cargo deny check
 
   platforms:
     strategy:

@@ -6,13 +6,7 @@ pub(crate) use millstream_test_options::chaos::Options;
 /// The file with the results of the last full run.
 const RESULTS: &str = "integration-tests/chaos-results.md";
 
-/// Each mutation test fixes its own faults and client, and produces no table.
-const UNUSED_BY_MUTANTS: &str = "--minutes --count --classic --librdkafka --history --table --write";
-
 pub(crate) fn run(options: &Options) -> Result {
-    if options.mutants {
-        run::warn_of_unused_options("--mutants", UNUSED_BY_MUTANTS);
-    }
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
     run::run(&mut cargo_for_faults(&["chaos", "counting-app"]))?;
     let mut chaos = built_program("chaos");

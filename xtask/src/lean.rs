@@ -12,15 +12,14 @@ use crate::{connectors, paths};
 /// The package of the default demo.
 pub(crate) const DEMO: &str = "millstream-examples-fraud";
 /// The maximum number of crates in the demo, including the workspace's own. Each one delays a new user's first run.
-const MAX_CRATES: usize = 132;
+const MAX_CRATES: usize = 136;
 /// The packages of the lean build. The schemas crate is excluded, because its parsers take a minute to compile and the
 /// full build checks the same code.
-const PACKAGES: [&str; 15] = [
+const PACKAGES: [&str; 14] = [
     "millstream-record",
     "millstream-cluster",
     "millstream-kafka",
     "millstream-memory",
-    "millstream-api",
     "millstream-state",
     "millstream-dsl",
     "millstream-core",

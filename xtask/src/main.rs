@@ -2,7 +2,6 @@
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
 mod activity;
-mod api;
 mod bench;
 mod book;
 mod broker;
@@ -56,7 +55,6 @@ enum Task {
     /// Inject broker, process, network and disk faults into a real cluster, and check the guarantees.
     Chaos(chaos::Options),
     /// Run mutation tests: the simulator must detect each injected bug.
-    #[command(alias = "teeth")]
     Mutants(simulate::MutantOptions),
     /// Start or stop Apache Kafka on loopback.
     Broker(broker::Options),
@@ -66,11 +64,6 @@ enum Task {
     Conformance(conformance::Options),
     /// Compare the example `card_features` with the published features of the Fraud Detection Handbook.
     CardFeatures(card_features::Options),
-    /// Record the public API of a release, which later versions must keep.
-    Baseline {
-        /// The version of the release.
-        release: String,
-    },
 }
 
 fn main() -> ExitCode {
@@ -87,7 +80,6 @@ fn main() -> ExitCode {
         Task::Topologies(options) => activity::reported("topologies", || topologies::run(&options)),
         Task::Conformance(options) => conformance::run(&options),
         Task::CardFeatures(options) => card_features::run(&options),
-        Task::Baseline { release } => api::record(&release),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -108,15 +100,9 @@ mod tests {
     }
 
     #[test]
-    fn former_names_of_commands_and_flags_are_accepted() {
-        assert!(matches!(parse("teeth --seeds 5"), Some(Task::Mutants(_))));
-        assert!(matches!(parse("simulate --teeth"), Some(Task::Simulate(options)) if options.mutants));
-        let chaos = parse("chaos --teeth --rows R01,R22");
-        assert!(matches!(chaos, Some(Task::Chaos(options)) if options.mutants && options.scenarios == ["R01", "R22"]));
-    }
-
-    #[test]
     fn invalid_options_are_rejected_before_the_build() {
         assert!(parse("simulate --mode ordered").is_none() && parse("chaos --minute 1").is_none());
+        assert!(parse("chaos --mutants --minutes 5").is_none() && parse("simulate --mutants --plan").is_none());
+        assert!(parse("chaos --mutants --scenarios R01").is_some() && parse("simulate --mutants --seeds 5").is_some());
     }
 }

@@ -121,22 +121,6 @@ pub(crate) fn task_arguments() -> impl Iterator<Item = OsString> {
     std::env::args_os().skip(2)
 }
 
-/// Warns of each option in `unused`, a list separated by spaces, that the task was given although `mode` does not use it.
-/// This is not an error, because released versions accepted these combinations.
-pub(crate) fn warn_of_unused_options(mode: &str, unused: &str) {
-    for option in options_among(task_arguments(), unused) {
-        println!("warning: {option} has no effect with {mode}; remove it");
-    }
-}
-
-fn options_among(arguments: impl Iterator<Item = OsString>, options: &str) -> impl Iterator<Item = &str> {
-    arguments.filter_map(|argument| {
-        let argument = argument.to_string_lossy();
-        let name = argument.split('=').next()?;
-        options.split(' ').find(|option| *option == name)
-    })
-}
-
 pub(crate) fn built_program(name: &str) -> Command {
     command_for(&paths::target().join("release").join(name))
 }
@@ -221,16 +205,4 @@ pub(crate) fn succeeds(program: &str, arguments: &[&str]) -> bool {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn options_are_found_with_a_separate_or_an_attached_value() {
-        let arguments = "--mutants --minutes 5 --seed=2 --write=a=b.md --counted".split(' ');
-        let found = options_among(arguments.map(OsString::from), "--count --minutes --write");
-        assert_eq!(found.collect::<Vec<_>>(), ["--minutes", "--write"]);
-    }
 }

@@ -7,9 +7,6 @@ use crate::paths;
 use crate::run::{self, Result};
 pub(crate) use millstream_test_options::simulate::Options;
 
-/// Mutation tests search a range of seeds for each bug, so they take no option for a single seed or a batch.
-const UNUSED_BY_MUTANTS: &str = "--event-time --plan --threads --keep-going --trace --history";
-
 pub(crate) const PROFILE: &str = "simulation";
 /// From this many seeds on, the profile `long-simulation` saves more time than its build takes.
 const LONG_BATCH_SEEDS: u64 = 10_000;
@@ -35,9 +32,6 @@ pub(crate) fn mutants(options: &MutantOptions) -> Result {
 }
 
 pub(crate) fn run(options: &Options) -> Result {
-    if options.mutants {
-        run::warn_of_unused_options("--mutants", UNUSED_BY_MUTANTS);
-    }
     let is_long = options.seeds >= LONG_BATCH_SEEDS;
     let profile = if is_long { "long-simulation" } else { PROFILE };
     run::run(build(profile)?.args(run::task_arguments()))

@@ -24,7 +24,7 @@ struct Arguments {
     #[arg(long, default_value_t = 4_000_000)]
     records: u64,
     /// Queries per second in the second round, half of them to the other instance.
-    #[arg(long, alias = "questions", default_value_t = 1_000)]
+    #[arg(long, default_value_t = 1_000)]
     query_rate: u32,
     /// The number of runs. The report has their medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]

@@ -207,7 +207,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Parses times with a [`strptime` format](https://docs.rs/jiff/0.2/jiff/fmt/strtime/), such as `%d/%m/%Y %H:%M`.
+    /// Parses times with a [`strptime` format](https://docs.rs/jiff/1/jiff/fmt/strtime/), such as `%d/%m/%Y %H:%M`.
     /// Times without an offset are in UTC. ISO 8601 text is still accepted. A year of two digits needs `%y`.
     pub fn time_format(mut self, format: impl Into<String>) -> Self {
         self.decoder.settings.times.format = Some(format.into());

@@ -11,7 +11,7 @@ pub struct Options {
     #[arg(long, default_value_t = 180)]
     pub minutes: u64,
     /// Run only these scenarios, for example `R01,R22`.
-    #[arg(long, alias = "rows", value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',')]
     pub scenarios: Vec<String>,
     /// Inject this many faults per scenario, regardless of the duration.
     #[arg(long)]
@@ -44,6 +44,6 @@ pub struct Options {
     #[arg(long)]
     pub list: bool,
     /// Run mutation tests: each scenario must pass without its injected bug and fail with it.
-    #[arg(long, alias = "teeth", conflicts_with = "operators")]
+    #[arg(long, conflicts_with_all = ["operators", "minutes", "count", "classic", "librdkafka", "history", "table", "write"])]
     pub mutants: bool,
 }

@@ -57,6 +57,6 @@ pub struct Options {
     #[arg(long)]
     pub history: Option<PathBuf>,
     /// Run mutation tests: each injected bug must be detected within the seeds.
-    #[arg(long, alias = "teeth")]
+    #[arg(long, conflicts_with_all = ["event_time", "plan", "threads", "keep_going", "trace", "history"])]
     pub mutants: bool,
 }

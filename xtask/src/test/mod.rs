@@ -13,7 +13,7 @@ use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, Result, built_program, cargo, cargo_for_faults};
 use crate::test_programs::Build;
-use crate::{activity, api, connectors, lean, outside, paths, pipelines, simulate, tidy, toolchain, workspace};
+use crate::{activity, connectors, lean, outside, paths, pipelines, simulate, tidy, toolchain, workspace};
 
 /// Options of `test`.
 #[derive(Args)]
@@ -70,8 +70,6 @@ enum Step {
     Simulation,
     /// Tests without RocksDB and librdkafka.
     RustTests,
-    /// The public API against that of each release.
-    Api,
     /// `cargo doc` without warnings.
     Docs,
     /// Compiler messages for invalid topologies.
@@ -151,7 +149,7 @@ fn needs(steps: &[Step], has_kerberos: bool) -> Vec<Need> {
         needs.extend([Need::Java, Need::Maven]);
     }
     needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
-    needs.extend(includes_any(&[Step::Check, Step::Api, Step::Docs]).then_some(Need::Protoc));
+    needs.extend(includes_any(&[Step::Check, Step::Docs]).then_some(Need::Protoc));
     if includes_any(&[Step::Extended]) {
         needs.extend([
             Need::Kerberos,
@@ -245,7 +243,6 @@ impl Options {
                 Build::of(toolchain::use_clippy(&mut lean::cargo_on("check", lean::DEMO)))?.deny_warnings()
             }
             Step::RustTests => Build::of(&mut pure_rust_build("build"))?.run_without_brokers(),
-            Step::Api => api::check(),
             Step::Docs => {
                 let mut docs = workspace::with_all_features("doc", &[])?;
                 docs.env("RUSTDOCFLAGS", toolchain::rustdoc_flags());

@@ -39,21 +39,9 @@ const TERMS: [(&str, &str); 24] = [
     ("refusal", "rejection"),
 ];
 
-/// Parts of released messages, simulator event names and example output that programs may compare.
-const RELEASED_TEXT: [&str; 6] = [
-    "is damaged",
-    "somebody else's server",
-    "a card of somebody else",
-    "state damaged",
-    "everything stood still",
-    "that nobody waited for",
-];
-
 const EXEMPT_FILES: [&str; 2] = ["CHANGELOG.md", "xtask/src/tidy/glossary.rs"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
-    let baselines = files.iter().filter(|file| file.path.starts_with("xtask/api/baseline/"));
-    let released: BTreeSet<&str> = baselines.flat_map(|file| identifiers(&file.text)).collect();
     let is_checked =
         |file: &&File| (file.is_rust() || file.path.ends_with(".md")) && !EXEMPT_FILES.contains(&&*file.path);
     let mut findings = Vec::new();
@@ -61,7 +49,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
         let mut is_test = file.is_rust() && file.path.contains("tests");
         for (number, line) in file.text.lines().enumerate() {
             is_test |= line == "mod tests {";
-            let words = words(line, file.is_rust(), is_test, &released);
+            let words = words(line, file.is_rust(), is_test);
             for (term, standard) in terms_in(&words) {
                 findings.push(format!(
                     "{}:{}: replace `{term}` with: {standard}",
@@ -110,14 +98,14 @@ fn stem(word: &str) -> &str {
 }
 
 /// Returns the lower-case words of a line that are not exempt.
-fn words(line: &str, is_rust: bool, is_test: bool, released: &BTreeSet<&str>) -> Vec<String> {
+fn words(line: &str, is_rust: bool, is_test: bool) -> Vec<String> {
     let mut text = String::new();
     let mut is_prose = !is_rust;
     for (index, part) in line.replace("\\\"", "").split('"').enumerate() {
         // The parts with an odd index are inside quotes.
         if index % 2 == 1 {
             let is_name = !part.contains(' ');
-            if !(is_name || is_test || RELEASED_TEXT.iter().any(|text| part.contains(text))) {
+            if !(is_name || is_test) {
                 text.extend([part, " "]);
             }
             continue;
@@ -125,11 +113,11 @@ fn words(line: &str, is_rust: bool, is_test: bool, released: &BTreeSet<&str>) ->
         let comment_at = if is_prose { Some(0) } else { part.find("//") };
         is_prose = comment_at.is_some();
         let (code, prose) = part.split_at(comment_at.unwrap_or(part.len()));
-        push_code(&mut text, code, released);
+        push_code(&mut text, code);
         for (index, part) in prose.split('`').enumerate() {
             match index % 2 {
                 0 => text.extend([part, " "]),
-                _ => push_code(&mut text, part, released),
+                _ => push_code(&mut text, part),
             }
         }
     }
@@ -137,9 +125,9 @@ fn words(line: &str, is_rust: bool, is_test: bool, released: &BTreeSet<&str>) ->
     words.filter(|word| !word.is_empty()).map(str::to_lowercase).collect()
 }
 
-/// Appends the words of each identifier that no release has made public.
-fn push_code(text: &mut String, code: &str, released: &BTreeSet<&str>) {
-    for identifier in identifiers(code).filter(|name| !released.contains(name)) {
+/// Appends the words of each identifier.
+fn push_code(text: &mut String, code: &str) {
+    for identifier in identifiers(code) {
         for c in identifier.chars() {
             if c.is_uppercase() && text.ends_with(char::is_lowercase) {
                 text.push(' ');
@@ -160,14 +148,10 @@ mod tests {
     use super::*;
 
     fn findings(path: &str, text: &str) -> Vec<Finding> {
-        let files = [
-            (path, text),
-            ("xtask/api/baseline/1/a.txt", "pub fn a::B::patience(self)"),
-        ];
-        check(&files.map(|(path, text)| File {
+        check(&[File {
             path: path.into(),
             text: text.into(),
-        }))
+        }])
     }
 
     #[test]
@@ -190,11 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn released_identifiers_stored_names_and_test_data_are_exempt() {
+    fn stored_names_and_test_data_are_exempt() {
         for line in [
-            "pub fn patience(self) // Was `patience`.",
             r#"const NAME: &str = "millstream-leftovers";"#,
-            r#"#[error("{} is damaged")]"#,
             "mod tests {\nlet name = \"nobody at all\";",
         ] {
             assert_eq!(findings("a.rs", line), [""; 0], "{line}");
