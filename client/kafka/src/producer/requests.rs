@@ -220,7 +220,7 @@ pub(super) fn commit_offsets(
         .with_group_id(GroupId(text(&group.group_id)))
         .with_producer_id(ProducerId(producer.id))
         .with_producer_epoch(producer.epoch)
-        .with_generation_id(group.member_epoch)
+        .with_generation_id_or_member_epoch(group.member_epoch)
         .with_member_id(text(&group.member_id))
         .with_topics(topics.collect())
 }
