@@ -7,20 +7,22 @@ use millstream_cluster::{
     Throttling, Waker,
 };
 
-#[cfg(feature = "rdkafka")]
-use crate::rdkafka::Librdkafka;
 use crate::{
     connection::{
-        Properties, Settings, Shared, binary_store,
+        Properties, Settings, Shared,
         errors::fatal,
         is_prefixed_credential, reserved,
         table::{Effect, effect},
-        tls_policy,
         token::SaslTokens,
     },
     consumer::{self, NativeConsumer},
     producer::{self, NativeProducer},
     wire::WireClient,
+};
+#[cfg(feature = "rdkafka")]
+use crate::{
+    connection::{binary_store, tls_policy},
+    rdkafka::Librdkafka,
 };
 
 /// The client that consumes and produces records.
@@ -38,8 +40,6 @@ use crate::{
 /// - `ssl.sigalgs.list`, `ssl.engine.*`, and custom or FIPS providers are rejected. Install a rustls `CryptoProvider`
 ///   instead.
 /// - `ssl.ca.certificate.stores` must be `Root`. For other certificates, use `ssl.ca.location`.
-///
-/// With the `tls` feature, cipher suites and CRLs that librdkafka can enforce make it the default client.
 ///
 /// # Certificates and keys
 ///
@@ -76,24 +76,11 @@ pub enum Client {
     Rdkafka,
 }
 
-/// Properties that both clients enforce. Existing applications that set one of them run on librdkafka, and an upgrade
-/// must not switch their client. So these properties select librdkafka, as long as it supports the other settings.
-const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
-
 impl Client {
-    /// Selects the default client for these properties: the native one, unless a property needs or prefers librdkafka.
+    /// Selects the default client for these properties: the native one, unless a property needs librdkafka.
     fn from_properties(properties: &[(String, String)]) -> Self {
-        let preferred = Properties::read(properties).is_ok_and(|properties| {
-            PREFERS_LIBRDKAFKA.iter().any(|name| properties.get(name).is_some())
-                && binary_store(&properties).is_none()
-                && !properties
-                    .get("sasl.mechanism")
-                    .is_some_and(|name| name.eq_ignore_ascii_case("OAUTHBEARER"))
-                && (!uses_tls(&properties)
-                    || cfg!(feature = "tls") && tls_policy::unsupported_by_librdkafka(&properties).is_none())
-        });
-        match preferred || only_for_librdkafka(properties).is_some() {
-            true if cfg!(feature = "rdkafka") => Self::Rdkafka,
+        match only_for_librdkafka(properties) {
+            Some(_) if cfg!(feature = "rdkafka") => Self::Rdkafka,
             _ => Self::Native,
         }
     }
@@ -109,6 +96,7 @@ fn event_hubs_defaults(bootstrap: &str) -> Vec<(String, String)> {
     defaults.map(|(name, value)| (name.into(), value.into())).into()
 }
 
+#[cfg(feature = "rdkafka")]
 fn uses_tls(properties: &Properties) -> bool {
     let protocol = properties.get("security.protocol").unwrap_or_default();
     protocol.to_ascii_uppercase().contains("SSL")
@@ -431,11 +419,9 @@ mod tests {
             "{refused}"
         );
         assert_eq!(connect(None, "client.rack", "a"), Ok(Client::Native));
-        #[cfg(feature = "rdkafka")]
-        assert_eq!(
-            Client::from_properties(&[("ssl.crl.location".into(), "/crl.pem".into())]),
-            Client::Rdkafka
-        );
+        let selected = |name: &str| Client::from_properties(&[(name.into(), "a".into())]);
+        assert_eq!(selected("ssl.crl.location"), Client::Native);
+        assert_eq!(selected("ssl.providers") == Client::Rdkafka, cfg!(feature = "rdkafka"));
         #[cfg(not(feature = "rdkafka"))]
         {
             let message = connect(Some(Client::Rdkafka), "client.rack", "a").unwrap_err();

@@ -44,6 +44,7 @@ pub use security::is_security;
 pub use settings::Settings;
 pub use spelling::{closest_of, same};
 pub use tls::crypto_provider;
+#[cfg(feature = "rdkafka")]
 pub(crate) use tls::{files::binary_store, policy as tls_policy};
 pub(crate) use transport::Transport;
 

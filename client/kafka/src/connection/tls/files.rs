@@ -62,6 +62,7 @@ fn read_store(_: &[u8], _: Password<'_>, _: Option<Password<'_>>) -> Result<Stor
 }
 
 /// Returns a property that names a PKCS#12 or JKS file.
+#[cfg(feature = "rdkafka")]
 pub(crate) fn binary_store(properties: &Properties) -> Option<String> {
     let is_store = |name: &&'static str| {
         let content = properties.non_empty(name).map(|path| Source::File(name, path).read());

@@ -26,6 +26,7 @@ pub(crate) fn is_expression(entry: &str) -> bool {
 }
 
 /// Returns the name of a restriction that librdkafka cannot enforce, if one is set.
+#[cfg(feature = "rdkafka")]
 pub(crate) fn unsupported_by_librdkafka(properties: &Properties) -> Option<&'static str> {
     let restricts = |name: &&str| ![&TLS12, &TLS13].iter().all(|version| allows(properties, name, version));
     let suites = list(properties, SUITES).is_some_and(has_iana_names);
