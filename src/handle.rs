@@ -19,7 +19,7 @@ use crate::{
     queries::{Local, Queries},
     runtime::{
         Stall, State,
-        connect::CatchUp,
+        connectors::CatchUp,
         instance::spawn::{ThreadControls, blocking},
         shared::{connectors::Connectors, state_machine::StateMachine},
     },

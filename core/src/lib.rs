@@ -16,7 +16,7 @@ pub mod membership;
 #[doc(hidden)]
 pub mod mutants;
 #[cfg(test)]
-#[path = "../../fuzz/replay.rs"]
+#[path = "../../tests/corpus/replay.rs"]
 mod replay;
 #[doc(hidden)]
 pub mod restore;

@@ -7,10 +7,11 @@
 //! - The [`globals`](restore::globals) thread loads the global stores before the stream threads start, then keeps them up to date.
 //! - The [`control`] thread sends the heartbeats of all members, independently of processing.
 
-pub(crate) mod connect;
+pub(crate) mod connectors;
 pub(crate) mod control;
 pub(crate) mod instance;
 pub(crate) mod io;
+pub(crate) mod progress;
 pub(crate) mod restore;
 pub(crate) mod shared;
 pub(crate) mod startup;

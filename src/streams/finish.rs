@@ -12,7 +12,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::{
         instance::spawn::{ThreadControls, blocking},
-        restore::horizon::{Chain, Finished, InputTimes},
+        progress::{Chain, Finished, InputTimes},
     },
 };
 

@@ -19,7 +19,7 @@ use crate::{
     handle::{Running, StreamsHandle},
     queries::Queries,
     runtime::{
-        connect::ConnectorSetup,
+        connectors::ConnectorSetup,
         instance::spawn::{Instance, cancellable, is_any_instance_closing},
         shared::{blueprint::Blueprint, coarse_clock::TickingClock, state_machine::StateMachine},
         startup::{

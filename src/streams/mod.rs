@@ -354,7 +354,7 @@ pub struct KafkaStreamsBuilder {
     config: StreamsConfig,
     on_error: ErrorHandler,
     histories: history::Inputs,
-    connectors: crate::runtime::connect::DeclaredConnectors,
+    connectors: crate::runtime::connectors::DeclaredConnectors,
     handle: StreamsHandle,
 }
 millstream_dsl::opaque_debug!(KafkaStreamsBuilder);

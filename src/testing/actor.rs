@@ -14,7 +14,7 @@ use crate::{
     cluster::Waker,
     runtime::{
         Next,
-        connect::ConnectorRunner,
+        connectors::ConnectorRunner,
         control::{Control, GroupLeader},
         instance::assembly::StreamRunner,
         io::wake::Park,

@@ -21,7 +21,7 @@ use crate::{
     queries::Queries,
     runtime::{
         State,
-        connect::{ConnectorRunner, ConnectorSetup},
+        connectors::{ConnectorRunner, ConnectorSetup},
         instance::assembly::{Assembly, ServiceWakers, StreamRunner, stream_threads},
         restore::globals::GlobalRunner,
         shared::{blueprint::Blueprint, link::ToControl},

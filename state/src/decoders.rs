@@ -1,6 +1,6 @@
 //! Fuzzes the decoders. Changelogs and state files can hold any bytes, so no decoder may panic or trust a length field.
 
-#[path = "../../fuzz/replay.rs"]
+#[path = "../../tests/corpus/replay.rs"]
 mod replay;
 
 use replay::decode_everything;
@@ -98,7 +98,7 @@ fn chunk_decoders_never_panic() {
         let values: usize = rows.iter().map(|(_, value)| value.len()).sum();
         assert_eq!(values + 12 * rows.len() + 8, bytes.len());
     });
-    let written = std::fs::read("../fuzz/corpus/chunk/three-rows").unwrap();
+    let written = std::fs::read("../tests/corpus/chunk/three-rows").unwrap();
     let rows = unpacked(&spec(DUPLICATES), vec![(key[..].into(), written.into())]).unwrap();
     assert!(
         rows.into_iter()
@@ -117,7 +117,7 @@ fn stream_join_log_decoders_never_panic() {
         let lengths = rows.iter().map(|(key, value)| key.len() + value.len());
         assert_eq!(lengths.sum::<usize>(), bytes.len());
     });
-    let written = std::fs::read("../fuzz/corpus/log-piece/three-rows").unwrap();
+    let written = std::fs::read("../tests/corpus/log-piece/three-rows").unwrap();
     let values: Vec<Box<[u8]>> = unpack(&written).unwrap().into_iter().map(|(_, value)| value).collect();
     assert_eq!(values, [&b""[..], b"one", b"a longer value"].map(Box::from));
 }

@@ -15,7 +15,7 @@ mod protocol;
 #[cfg(feature = "rdkafka")]
 mod rdkafka;
 #[cfg(test)]
-#[path = "../../../fuzz/replay.rs"]
+#[path = "../../../tests/corpus/replay.rs"]
 mod replay;
 #[cfg(test)]
 mod tests;

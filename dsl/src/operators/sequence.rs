@@ -18,8 +18,8 @@ use crate::{
     table::{faults, getter::key_value},
     topology::{
         StoreBuilder,
-        growth::{Destination, by_key},
         manifest::{Kind, Settings},
+        moves::{Destination, by_key},
     },
 };
 

@@ -1,6 +1,6 @@
 //! Tests that no decoder panics on arbitrary bytes, and that every decoded value round-trips.
 
-#[path = "../../../fuzz/replay.rs"]
+#[path = "../../../tests/corpus/replay.rs"]
 mod replay;
 
 use std::fmt::Debug;

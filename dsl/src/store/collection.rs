@@ -20,8 +20,8 @@ use crate::{
     },
     topology::{
         Assemble, AssembleError, Builder, StoreBuilder,
-        growth::{Destination, by_key},
         keys::EmbeddedKey,
+        moves::{Destination, by_key},
     },
 };
 

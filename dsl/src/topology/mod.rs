@@ -68,7 +68,7 @@ pub(crate) use analysis::{deadlines::Ttl, routes::Route};
 pub use assemble::{Assemble, AssembleError};
 pub(crate) use call_site::CallSite;
 #[doc(hidden)]
-pub use changes::{CommittedTask, OutdatedEntries, StoreKeys, growth, manifest};
+pub use changes::{CommittedTask, OutdatedEntries, StoreKeys, manifest, moves};
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 #[doc(hidden)]
 pub use endpoints::SourceTopic;

@@ -12,7 +12,7 @@ use std::{
 
 use super::{
     Nodes, OffsetReset, Subtopology, TopicKind, TopicRef, Topology,
-    growth::stateful_inputs,
+    moves::stateful_inputs,
     node::{is_internal, parents_in_task, reachable, store_users, topic_readers, topics_read},
     source_errors::own_errors,
 };

@@ -48,7 +48,7 @@ pub(crate) struct StoreBuilder {
     /// The record key within each value, if the store holds records that are not processed yet.
     pub(crate) held_key: Option<super::keys::EmbeddedKey>,
     /// Finds the new partition of each row when the partition count grows. `None` if hashing the key is enough.
-    pub(crate) mover: Option<super::growth::OpenMover>,
+    pub(crate) mover: Option<super::moves::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
     /// For how long a record can affect the rows, if neither a retention nor a TTL says so.
     pub(crate) memory_ms: i64,

@@ -6,7 +6,7 @@ mod decoders;
 mod dialects;
 #[cfg(feature = "parquet")]
 mod exports;
-#[path = "../../../fuzz/replay.rs"]
+#[path = "../../../tests/corpus/replay.rs"]
 mod fuzz;
 #[cfg(feature = "zstd")]
 mod other_tools;

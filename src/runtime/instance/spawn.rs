@@ -19,9 +19,10 @@ use crate::{
     metrics::{summary::Summary, waits::WaitLog},
     runtime::{
         Next,
-        connect::ConnectorRunner,
+        connectors::ConnectorRunner,
         io::wake::{Park, ThreadWaker},
-        restore::{globals::GlobalRunner, horizon::SharedHorizon},
+        progress::SharedHorizon,
+        restore::globals::GlobalRunner,
         shared::{
             blueprint::Blueprint,
             link::{ControlHandle, ToControl},

@@ -4,11 +4,9 @@
 //! - `updater` opens and restores tasks. `identity` checks their offsets and stores against the current logs.
 //! - `standby` follows changelogs, and `staleness` bounds how far a replica is behind.
 //! - `globals` loads the global stores, and finds the time up to which versioned ones are complete.
-//! - `horizon` finds the time and the end offsets up to which source partitions are complete.
 
 pub(crate) mod globals;
 pub(crate) mod history;
-pub(crate) mod horizon;
 pub(crate) mod identity;
 mod lookups;
 pub(crate) mod positions;

@@ -27,7 +27,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        connect::ConnectorSetup,
+        connectors::ConnectorSetup,
         io::{
             manifests::{ManifestWriter, UnrecordedManifest},
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},

@@ -1,7 +1,7 @@
 //! Everything that an instance does before its threads start: [`inspect`] the cluster, [`plan`] the deployment, and
 //! [`apply`] the plan. An application and the simulator both run it in [`steps`].
 //!
-//! - `growth` moves the state of an application to more partitions.
+//! - `moves` takes the state of an application to more partitions.
 //! - `history` loads the history of a warm start. The manifest must record since when each source is complete before
 //!   any task runs, so such a start plans twice.
 //! - `version` registers a version in the record of its service.
@@ -10,9 +10,9 @@
 
 mod apply;
 mod facts;
-pub(crate) mod growth;
 pub(crate) mod history;
 mod inspect;
+pub(crate) mod moves;
 mod plan;
 pub(crate) mod session;
 pub(crate) mod state_dir;
@@ -34,7 +34,7 @@ use version::Registration;
 
 pub(crate) use super::io::steps;
 use super::{
-    connect::ConnectorSetup,
+    connectors::ConnectorSetup,
     control::takeover::{find_members_by_name, remove_member},
     instance::assembly::stream_threads,
     io::retry::Failure,
@@ -210,7 +210,7 @@ impl Startup {
 
     async fn move_state(&self, timer: &Timer, admin: &mut dyn Admin, checks_only: bool) -> Result<Option<String>> {
         let session = Session::new(timer, &*self.cluster, admin, &self.config)?;
-        growth::run(session, &self.topology, Some(&self.connectors), checks_only).await
+        moves::run(session, &self.topology, Some(&self.connectors), checks_only).await
     }
 
     /// Inspects the cluster as far as `planner` needs. A rejection counts only if no other instance has deployed meanwhile.

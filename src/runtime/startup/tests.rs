@@ -12,7 +12,7 @@ use crate::{
         engine::calls::Stepped,
         prelude::{I64Serde, StreamsBuilder, StringSerde, TimeWindows},
     },
-    runtime::{REQUEST_TIMEOUT, connect::DeclaredConnectors, shared::coarse_clock::TickingClock},
+    runtime::{REQUEST_TIMEOUT, connectors::DeclaredConnectors, shared::coarse_clock::TickingClock},
 };
 
 fn startup(cluster: &MemoryCluster, window_seconds: u64) -> Startup {

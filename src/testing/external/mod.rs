@@ -22,7 +22,7 @@ use crate::{
     cluster::{self, Cluster, memory::MemoryCluster},
     connect::{ConnectError, SinkOptions, SourceOptions},
     dsl::{engine::calls::Spawn, topology::HistoryPlan},
-    runtime::connect::DeclaredConnectors,
+    runtime::connectors::DeclaredConnectors,
 };
 
 const DEAD_LETTERS: &str = "external-dead-letters";

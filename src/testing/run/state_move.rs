@@ -22,7 +22,7 @@ use crate::{
             transport::{Connection, Delivery, Message, Network},
         },
     },
-    runtime::startup::{growth, session::Session, steps::Steps},
+    runtime::startup::{moves, session::Session, steps::Steps},
     testing::{
         checks::error_text,
         instance::{Instance, local_time},
@@ -157,7 +157,7 @@ impl Simulation<'_> {
             move || clock.get(),
             async |timer| {
                 let session = Session::new(timer, &cluster, admin.as_mut(), &version.config)?;
-                growth::run(session, &version.topology, None, false).await
+                moves::run(session, &version.topology, None, false).await
             },
         );
         loop {

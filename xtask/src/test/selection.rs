@@ -14,7 +14,7 @@ use crate::workspace::{self, Package};
 use crate::{connectors, paths, tidy};
 
 /// Files and directories that affect every package.
-const SHARED: [&str; 5] = ["Cargo.toml", "Cargo.lock", "clippy.toml", ".cargo", "fuzz"];
+const SHARED: [&str; 5] = ["Cargo.toml", "Cargo.lock", "clippy.toml", ".cargo", "tests/corpus"];
 /// The files and directories of the package at the root. Its doc tests include the manual.
 const ROOT_PACKAGE: [&str; 4] = ["src", "tests", "docs", "README.md"];
 const BROKER_TESTS: &str = "millstream-integration-tests";

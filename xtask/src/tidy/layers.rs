@@ -29,11 +29,11 @@ const LAYER_ORDERS: [(&str, &str); 7] = [
     ),
     (
         "src/runtime/",
-        "startup instance versions stream control connect restore shared io topics",
+        "startup instance versions stream control connectors restore progress shared io topics",
     ),
     (
         "src/runtime/startup/",
-        "tests apply plan inspect growth history facts version session state_dir",
+        "tests apply plan inspect moves history facts version session state_dir",
     ),
 ];
 /// Exceptions for re-exports that keep an old public path after the item has moved to a higher layer. Each entry is

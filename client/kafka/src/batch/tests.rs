@@ -333,7 +333,7 @@ fn batch_decoder_never_panics() {
 #[test]
 fn decodes_java_batches_in_every_compression() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let file = std::path::Path::new("../../fuzz/corpus/record-batches").join(codec);
+        let file = std::path::Path::new("../../tests/corpus/record-batches").join(codec);
         let mut chunk = Chunk::new(std::fs::read(&file).unwrap().into(), 0, Vec::new());
         let mut seen = Vec::new();
         while let Some(records) = chunk.take(100, &mut Decompressor::default()).unwrap() {

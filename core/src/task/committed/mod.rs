@@ -1,14 +1,14 @@
 //! What a task has committed, and its steps between the start of a commit and its success.
 
 mod evidence;
-mod growth;
 mod logged;
+mod moves;
 mod offsets;
 
 pub use evidence::{ManifestMark, Witnesses};
-pub use growth::Succession;
 pub(super) use logged::Changelogs;
 pub use logged::LoggedStore;
+pub use moves::Succession;
 
 use super::{
     format::{HistoryPhase, Lineage, LogPosition, MovePhase},

@@ -24,8 +24,8 @@ use crate::{
     },
     topology::{
         StoreBuilder,
-        growth::{Destination, by_key},
         keys::{Content, KeyCodec, KeyFormat},
+        moves::{Destination, by_key},
     },
 };
 

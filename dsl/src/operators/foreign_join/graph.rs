@@ -394,11 +394,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
         let keys = Arc::new(PrefixedKeys { prefix, rest });
         let has_partitioner = self.joined.partitioner.is_some() || self.joined.other_partitioner.is_some();
         let mut store = subscription_store(&self.names.store, keys.clone());
-        store.mover = Some(super::growth::mover(
-            keys,
-            self.names.subscribe.clone(),
-            has_partitioner,
-        ));
+        store.mover = Some(super::moves::mover(keys, self.names.subscribe.clone(), has_partitioner));
         store
     }
 

@@ -9,10 +9,10 @@
 mod decoders;
 mod delayed;
 mod graph;
-mod growth;
 mod hash;
 mod keys;
 mod latest;
+mod moves;
 mod observed;
 mod recheck;
 mod resolve;

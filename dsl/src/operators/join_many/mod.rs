@@ -39,8 +39,8 @@ use crate::{
     },
     topology::{
         GraphNode, InternalTopic, Operator, SinkTarget, Step, TopicKind, TopologyWriter,
-        growth::{Destination, by_key},
         manifest::{Kind, Settings},
+        moves::{Destination, by_key},
         operator::Time,
     },
 };

@@ -17,10 +17,10 @@ mod admit;
 mod arrival;
 mod deadline;
 mod format;
-mod growth;
 #[doc(hidden)]
 pub mod headers;
 mod hop;
+mod moves;
 mod nodes;
 mod outbox;
 mod source;
@@ -192,7 +192,7 @@ impl StreamsBuilder {
             builder.violation(&input.name, format!("replies cannot go to the request topic {topic}"));
         }
         let mut ids = store(builder, format!("{topic}-request-ids"), BytesSerde, replies.retention);
-        ids.mover = Some(growth::ids(key.clone()));
+        ids.mover = Some(moves::ids(key.clone()));
         let ttl = replies.retention.saturating_add(REPLY_MARGIN);
         let source = RequestSource {
             admit: format!("{topic}-requests").into(),
@@ -407,7 +407,7 @@ fn add_topics(writer: &mut TopologyWriter, source: &RequestSource, hops: &[(usiz
 fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
     let (hops, mut store) = (writer.request_hops(source), source.replies.clone());
     let may_wait = !hops.is_empty() || writer.may_keep_requests(source);
-    store.mover = Some(growth::replies(!hops.is_empty()));
+    store.mover = Some(moves::replies(!hops.is_empty()));
     let inputs = match hops.is_empty() {
         true => vec![source.retries.clone(), source.respond.clone()],
         false => add_topics(writer, source, &hops),

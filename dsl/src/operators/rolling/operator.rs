@@ -100,7 +100,7 @@ impl<V: 'static> Rolling<V> {
         store.is_recursive = plan.inputs.iter().any(|input| input.is_conditional);
         store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));
         store.embedded_keys.push(EmbeddedKey::new(&key, key_of));
-        store.mover = Some(super::growth::mover(Arc::new(key.clone())));
+        store.mover = Some(super::moves::mover(Arc::new(key.clone())));
         let timing = Timing {
             store: plan.name.clone(),
             span: Span::Fixed(0),

@@ -2,10 +2,10 @@
 //!
 //! Each task indexes its own rows (`index`), and sends its top N of a group whenever they change (`local`). The group's
 //! partition merges these lists (`merge`). A list replaces the task's previous one, so a repeated record does no harm.
-mod growth;
 mod index;
 mod local;
 mod merge;
+mod moves;
 pub(super) mod rank;
 pub(super) mod resize;
 mod unsent;
@@ -101,7 +101,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             group: group_serde,
             select: Box::new(move |key: &K, value: &V| (group(key, value), score(value).number())),
         };
-        let mover = growth::mover(&ranking, true);
+        let mover = moves::mover(&ranking, true);
         let lists = self.local_lists(&name, ranking);
         let view = StoredView::new(&planned.plan);
         let send_old = view.send_old.clone();
@@ -129,7 +129,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     #[track_caller]
     fn local_lists<G: 'static>(&self, name: &Arc<str>, ranking: Ranking<K, V, G>) -> KStream<G, Vec<u8>> {
         let (topic, key) = (name, Some(ranking.group.clone()));
-        let mover = growth::mover(&ranking, false);
+        let mover = moves::mover(&ranking, false);
         let keys = [
             EmbeddedKey::new(&ranking.key, |row| {
                 row.strip_prefix(&[index::GROUP_RANK]).map(Vec::from)

@@ -21,9 +21,9 @@ use crate::{
     table::output::RowsPlan,
     topology::{
         Operator, StoreBuilder, TopologyWriter, Ttl,
-        growth::{Destination, by_key},
         keys::EmbeddedKey,
         manifest::{Kind, Setting, Settings},
+        moves::{Destination, by_key},
     },
     window::whole_millis,
 };

@@ -16,7 +16,6 @@ use std::{
 
 use super::{
     globals::Globals,
-    horizon::{HorizonTracker, SharedHorizon},
     identity::CheckedLogs,
     lookups::Lookups,
     positions::Positions,
@@ -28,6 +27,7 @@ use super::{
     tombstone_retention::TombstoneRetention,
     upkeep::{PurgeableOffsets, Upkeep},
 };
+use crate::runtime::progress::{HorizonTracker, SharedHorizon};
 use crate::{
     clock::Now,
     cluster::{Admin, Cluster, Consumer, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},

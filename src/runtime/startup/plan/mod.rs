@@ -39,7 +39,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        connect::ConnectorSetup,
+        connectors::ConnectorSetup,
         shared::topology::{describe, external_names},
         topics::{SettingsByTopic, Topic},
     },

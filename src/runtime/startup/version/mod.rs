@@ -18,7 +18,7 @@ use crate::{
     dsl::engine::Topology,
     error::{Error, ErrorKind},
     runtime::{
-        connect::ConnectorSetup,
+        connectors::ConnectorSetup,
         io::retry::AttemptResult,
         shared::role::require_no_role,
         topics::{Kind, Topic, set_retention},

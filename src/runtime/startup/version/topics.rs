@@ -12,7 +12,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        connect::ConnectorSetup,
+        connectors::ConnectorSetup,
         io::retry::AttemptResult,
         shared::topology::{external_names, repartition_topics},
         startup::session::Session,

@@ -79,7 +79,7 @@ impl Output {
     }
 }
 
-pub(in crate::runtime::restore::horizon) struct Upstream {
+pub(in crate::runtime::progress) struct Upstream {
     b: Arc<Blueprint>,
     /// The application ID in `written_by`.
     name: Arc<str>,
@@ -107,7 +107,7 @@ pub(in crate::runtime::restore::horizon) struct Upstream {
 
 impl Upstream {
     /// Returns one for each application that the topology names.
-    pub(in crate::runtime::restore::horizon) fn all(
+    pub(in crate::runtime::progress) fn all(
         b: &Arc<Blueprint>,
         client_id: &str,
         shared: &Arc<SharedHorizon>,
@@ -154,7 +154,7 @@ impl Upstream {
     }
 
     /// Returns each topic with the timestamp up to which all its records are committed. The user may know of a later one.
-    pub(in crate::runtime::restore::horizon) fn times(&self, ended_ms: i64) -> impl Iterator<Item = (&String, i64)> {
+    pub(in crate::runtime::progress) fn times(&self, ended_ms: i64) -> impl Iterator<Item = (&String, i64)> {
         self.outputs.iter().map(move |(topic, output)| {
             let ended_ms = if output.lacks_updates() { -1 } else { ended_ms };
             (topic, output.time_ms.unwrap_or(-1).max(ended_ms))
@@ -166,7 +166,7 @@ impl Upstream {
         skipping.map(|(topic, _)| topic)
     }
 
-    pub(in crate::runtime::restore::horizon) fn step(&mut self, admin: &mut dyn Admin, now: Duration) {
+    pub(in crate::runtime::progress) fn step(&mut self, admin: &mut dyn Admin, now: Duration) {
         if let Err(error) = self.refresh(admin, now) {
             (self.roles_reader, self.reports, self.look_up_at) = (None, None, now + BACKOFF);
             self.cause = format!("its progress topic cannot be read or created: {error}");

@@ -11,7 +11,7 @@ use crate::{
     cluster::OffsetToCommit,
     dsl::{
         engine::Marks,
-        topology::growth::{CoupledClock, Growth, Obstacle},
+        topology::moves::{CoupledClock, Growth, Obstacle},
     },
     task::format::{
         CommittedMetadata, HistoryPhase, Lineage, Pending,

@@ -12,7 +12,7 @@ use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
         engine::RawRecord,
-        topology::growth::{DerivedRows, Destination, Obstacle, StoreMove},
+        topology::moves::{DerivedRows, Destination, Obstacle, StoreMove},
     },
     error::{Error, ErrorKind},
     runtime::{

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use super::progress::Finished;
+use super::reports::Finished;
 use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition, Waker},

@@ -12,12 +12,12 @@ use crate::{
         engine::{Subtopology, TopicRef},
         topology::{
             changes,
-            growth::{Growth, Obstacle},
+            moves::{Growth, Obstacle},
         },
     },
     runtime::{
-        REQUEST_TIMEOUT, connect::sink_offset::with_first_group, io::retry::AttemptResult, restore::identity::TopicIds,
-        startup::session::commit,
+        REQUEST_TIMEOUT, connectors::sink_offset::with_first_group, io::retry::AttemptResult,
+        restore::identity::TopicIds, startup::session::commit,
     },
     task::{Lineage, LogId, LogPosition, Succession, partition_of},
 };

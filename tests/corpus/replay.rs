@@ -9,10 +9,10 @@ use proptest::prelude::*;
 /// Truncation and corruption are tried at every offset within this many bytes from the start of a corpus file.
 const MUTATED_PREFIX: usize = 2_048;
 
-/// Runs `decode` on mutations of the files in `fuzz/corpus/<target>`, and on random bytes. `decode` must not panic.
+/// Runs `decode` on mutations of the files in `tests/corpus/<target>`, and on random bytes. `decode` must not panic.
 pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     let root = package_dir();
-    let candidates = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
+    let candidates = [".", "..", "../.."].map(|top| root.join(top).join("tests/corpus").join(target));
     let folder = candidates
         .iter()
         .find(|place| place.is_dir())

@@ -2,7 +2,7 @@
 //!
 //! Suppose that some task has seen a record with time T. Producers are assumed to lag by at most `max_delay`, so after
 //! that delay all records up to T are in their partitions. The horizon is then T, with the end offsets at that moment.
-//! Instances share the highest time they have seen (`progress`). The order thus depends neither on the
+//! Instances share the highest time they have seen (`reports`). The order thus depends neither on the
 //! instances' clocks nor on the age of the data, and an unreadable partition is never mistaken for an idle one.
 //!
 //! In an exact topology a time counts only once the wall clock has reached it, so that a fast clock makes no other record late.
@@ -14,7 +14,7 @@
 mod delayed;
 mod layout;
 mod max_delay;
-mod progress;
+mod reports;
 mod shared;
 
 use std::{
@@ -26,8 +26,8 @@ use std::{
 use delayed::DelayedTopics;
 use layout::Layout;
 use max_delay::MaxDelay;
-pub(crate) use progress::{Chain, Finished, InputTimes};
-use progress::{ProgressExchange, Upstream};
+pub(crate) use reports::{Chain, Finished, InputTimes};
+use reports::{ProgressExchange, Upstream};
 pub(crate) use shared::SharedHorizon;
 use shared::{Horizons, Progress};
 

@@ -14,8 +14,8 @@ use crate::{
         fnv::hash64,
         topology::{
             changes,
-            growth::Growth,
             manifest::{Exposure, compare},
+            moves::Growth,
         },
     },
     error::{Error, ErrorKind},

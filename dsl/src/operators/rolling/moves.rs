@@ -9,8 +9,8 @@ use crate::{
     serde::SerdeError,
     store::composite::key_of,
     topology::{
-        growth::{DerivedRows, Destination, Obstacle, OpenMover, Router, RowMover},
         keys::KeyCodec,
+        moves::{DerivedRows, Destination, Obstacle, OpenMover, Router, RowMover},
     },
 };
 

@@ -5,7 +5,7 @@ use super::token::unsalted_origin;
 use crate::{
     engine::{murmur2, partition_of_hash},
     serde::{SharedSerde, framing::Reader},
-    topology::growth::{Destination, OpenMover, by_key},
+    topology::moves::{Destination, OpenMover, by_key},
 };
 
 /// Returns the mover for request IDs. Each ID moves to the new partition of its request's key.

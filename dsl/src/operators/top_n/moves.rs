@@ -16,8 +16,8 @@ use crate::{
     serde::{SerdeError, framing::put_field},
     store::composite::{KEYED, prefix_of, unescape},
     topology::{
-        growth::{DerivedRows, Destination, Obstacle, OpenMover, Router, RowMover},
         keys::KeyCodec,
+        moves::{DerivedRows, Destination, Obstacle, OpenMover, Router, RowMover},
     },
 };
 

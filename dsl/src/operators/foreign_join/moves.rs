@@ -6,7 +6,7 @@ use super::wire::SubscriptionSerde;
 use crate::{
     operators::prefixed_keys::PrefixedKeys,
     serde::{Serde, SerdeError},
-    topology::growth::{Destination, Obstacle, OpenMover, Router, RowMover},
+    topology::moves::{Destination, Obstacle, OpenMover, Router, RowMover},
 };
 
 struct SubscriptionMover {
