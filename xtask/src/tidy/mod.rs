@@ -2,9 +2,10 @@
 //!
 //! Each rule checks all files that Git does not ignore, and reports the file and line of each violation.
 mod client_traits;
+mod counts;
 mod dependencies;
 mod examples;
-mod files;
+pub(crate) mod files;
 mod glossary;
 mod layers;
 mod lexer;
@@ -25,6 +26,7 @@ pub(crate) fn run() -> Result {
     let mut findings = dependencies::check()?;
     findings.extend(sources::check(&files));
     findings.extend(layers::check(&files));
+    findings.extend(counts::check(&files));
     findings.extend(text::check(&files));
     findings.extend(links::check(&files));
     findings.extend(glossary::check(&files));
