@@ -77,6 +77,8 @@ pub(crate) fn test_build(subcommand: &str, packages: &[&str]) -> Command {
     cargo.arg(subcommand).args(selection(packages));
     cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
     run::compile_quickly(toolchain::use_clippy(&mut cargo));
+    // One setting for the tiers and for selected tests, so that each reuses the build of the other.
+    run::default_env(&mut cargo, "CARGO_INCREMENTAL", "1");
     rocksdb::link(&mut cargo);
     cargo
 }

@@ -20,14 +20,14 @@ pub(super) const PARTLY_BUILT: [&str; 4] = [
 const BENCHMARKS: &str = "--bench=* --examples --bin=backfill --bin=compare --bin=exact --bin=failover --bin=ordering \
     --bin=queries";
 
-/// `test_build` builds the workspace with the features of the tests. `configure` is applied to each cargo command.
-pub(super) fn check(mut test_build: Command, configure: fn(Command) -> Command) -> Result {
+/// `test_build` builds the workspace with the features of the tests.
+pub(super) fn check(mut test_build: Command) -> Result {
     test_build.args(BENCHMARKS.split(' '));
     // Every other build enables `http` and `toml`, so it would miss code of the demo that wrongly needs them.
     let mut demo = lean::cargo_on("check", lean::DEMO);
     toolchain::lint_only_adapters(&mut demo);
-    for cargo in [test_build, pure_rust_with_adapters(), demo] {
-        Build::of(&mut configure(cargo))?.deny_warnings()?;
+    for mut cargo in [test_build, pure_rust_with_adapters(), demo] {
+        Build::of(&mut cargo)?.deny_warnings()?;
     }
     Ok(())
 }

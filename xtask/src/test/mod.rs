@@ -3,6 +3,7 @@
 mod feature_sets;
 mod platforms;
 mod selection;
+mod targets;
 
 use std::process::{Command, Stdio};
 
@@ -213,7 +214,7 @@ impl Options {
                 });
                 docs.and(tests)
             }),
-            Step::Check => feature_sets::check(self.workspace("build"), |cargo| cargo),
+            Step::Check => feature_sets::check(self.workspace("build")),
             Step::Secured => {
                 let mut tests = build()?.broker_tests()?;
                 tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));

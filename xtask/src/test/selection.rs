@@ -1,11 +1,12 @@
-//! The quick loop: lints and tests of selected packages, compiled incrementally.
+//! The quick loop: lints and tests of selected packages.
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
 
 use super::feature_sets::{self, PARTLY_BUILT};
-use super::{EXTENDED, Step};
+use super::{EXTENDED, Step, targets};
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, Result};
@@ -105,14 +106,28 @@ impl Selection {
     }
 
     fn run_step(&self, step: Step, packages: &[&str], has_library: bool) -> Result {
-        let build = || Build::of(incremental(workspace::test_build("build", packages)).args(["--tests", "--bins"]));
+        let build = || self.build(packages);
         match step {
             Step::Format => super::format(),
             Step::Tidy => tidy::run(),
             Step::Conformance => super::conformance(&build()?),
-            Step::Check => feature_sets::check(workspace::test_build("build", &[]), incremental),
+            Step::Check => feature_sets::check(workspace::test_build("build", &[])),
             _ => self.lint_and_test(build()?, packages, has_library),
         }
+    }
+
+    /// Builds the test programs of the packages. With a filter, builds only those that it can select.
+    fn build(&self, packages: &[&str]) -> Result<Build> {
+        if self.filter.is_empty() {
+            return Build::of(workspace::test_build("build", packages).args(["--tests", "--bins"]));
+        }
+        let targets = targets::matching(packages, &self.filter)?;
+        if targets.is_empty() {
+            return Err(no_match(packages, &self.filter.join("` or `")));
+        }
+        let packages: Vec<&str> = targets.iter().map(|target| target.package.as_str()).collect();
+        let arguments: BTreeSet<&str> = targets.iter().map(|target| target.argument.as_str()).collect();
+        Build::of(workspace::test_build("test", &packages).arg("--no-run").args(arguments))
     }
 
     /// Runs the tests even if there are warnings, which are common in unfinished code.
@@ -123,17 +138,14 @@ impl Selection {
         }
         let names = build.retain_matching(&filter)?;
         if let Some(text) = (self.filter.iter()).find(|text| !names.iter().any(|name| name.contains(*text))) {
-            return Err(format!(
-                "no test of {} matches `{text}`; add its crate with --package, or `{EXTENDED}` for an extended test",
-                packages.join(", ")
-            ));
+            return Err(no_match(packages, text));
         }
         let runs_doc_tests = self.filter.is_empty() && has_library;
         let tests = build.run_with(&filter, || {
             let brokers = build
                 .broker_tests()
                 .map_or(Ok(()), |mut tests| run::run(tests.args(&filter)));
-            let mut docs = super::doc_tests(incremental(workspace::test_build("test", packages)));
+            let mut docs = super::doc_tests(workspace::test_build("test", packages));
             brokers.and(if runs_doc_tests {
                 run::run_quietly(&mut docs)
             } else {
@@ -144,9 +156,11 @@ impl Selection {
     }
 }
 
-fn incremental(mut cargo: Command) -> Command {
-    run::default_env(&mut cargo, "CARGO_INCREMENTAL", "1");
-    cargo
+fn no_match(packages: &[&str], text: &str) -> String {
+    let packages = packages.join(", ");
+    format!(
+        "no test of {packages} matches `{text}`; add its crate with --package, or `{EXTENDED}` for an extended test"
+    )
 }
 
 /// Returns the files that differ from `base` or are untracked, each followed by a null character.
