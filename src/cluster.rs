@@ -13,13 +13,6 @@ pub mod kafka {
     pub use millstream_kafka::{Client, KafkaCluster};
 }
 
-/// The former module path of [`kafka::KafkaCluster`].
-#[doc(hidden)]
-pub mod rdkafka {
-    #[doc(no_inline)]
-    pub use super::kafka::KafkaCluster;
-}
-
 /// The client for groups, offsets and topics, without a consumer or producer.
 #[doc(hidden)]
 pub mod wire {

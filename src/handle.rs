@@ -134,12 +134,6 @@ impl StreamsHandle {
         }
     }
 
-    /// The former name of [`liveness_failure`](Self::liveness_failure).
-    #[deprecated(note = "renamed to `liveness_failure`")]
-    pub fn what_is_wrong(&self) -> Option<String> {
-        self.liveness_failure()
-    }
-
     /// Returns whether every thread is processing its tasks. Returns `false` during restoration, and until the
     /// application has processed its [historical input](crate::KafkaStreamsBuilder::history).
     pub fn is_ready(&self) -> bool {
@@ -171,12 +165,6 @@ impl StreamsHandle {
         let now = running.clock.now().elapsed;
         let commits = running.state.stall(now, running.config.effective_commit_interval());
         Stall::of_instance(commits, &running.metrics, now).filter(|_| !self.state().is_final())
-    }
-
-    /// The former name of [`stall`](Self::stall).
-    #[deprecated(note = "renamed to `stall`")]
-    pub fn standstill(&self) -> Option<Stall> {
-        self.stall()
     }
 
     /// Returns a handle to the instance's metrics.

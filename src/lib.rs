@@ -128,10 +128,6 @@ pub use task::partition_of;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The former name of [`Stall`].
-#[deprecated(note = "renamed to `Stall`")]
-pub type Standstill = Stall;
-
 /// Common imports: the DSL and the runtime.
 pub mod prelude {
     pub use crate::{

@@ -8,7 +8,7 @@ use millstream::{
     Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     client::ClusterExt,
     cluster::{Isolation, memory::MemoryCluster},
-    dsl::{engine::Topology, prelude::*},
+    dsl::{prelude::*, topology::Topology},
 };
 use support::{
     RawWriter, close, cluster, cluster_with, exactly_once_app, log, run_app, skip_unreadable, start_app, until, visit,

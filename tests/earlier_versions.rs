@@ -21,10 +21,7 @@ use millstream::{
         Cluster, GroupIdentity, GroupRequest, GroupResponse, Isolation, NoopWaker, OffsetToCommit, TopicPartition,
         memory::MemoryCluster,
     },
-    dsl::{
-        engine::{RawRecord, Topology},
-        prelude::*,
-    },
+    dsl::{engine::RawRecord, prelude::*, topology::Topology},
 };
 use serde_json::{Value, json};
 use support::{RawWriter, TIMEOUT, close, cluster_with, start_app, visit_partition};

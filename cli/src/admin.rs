@@ -48,8 +48,6 @@ pub(crate) struct PartitionLag {
 impl ClusterAdmin {
     pub(crate) fn open(cluster: &dyn Cluster) -> Result<Self> {
         let groups = cluster.group_admin(CLIENT_ID)?;
-        let groups =
-            groups.ok_or_else(|| Failure::new(Exit::Failed, "this cluster does not support group administration"))?;
         let topics = cluster.admin(CLIENT_ID)?;
         Ok(Self {
             topics,

@@ -10,27 +10,19 @@ const ENV_PREFIX: &str = "MILLSTREAM_";
 
 /// Connection settings, the same as an application's.
 #[derive(Args, Clone, Default)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// Bootstrap servers [environment: MILLSTREAM_BOOTSTRAP_SERVERS].
     #[arg(long, global = true, value_name = "HOST:PORT,...")]
-    pub bootstrap: Option<String>,
+    pub(crate) bootstrap: Option<String>,
     /// A connection property, by its Millstream or Kafka client name; may be repeated.
     #[arg(long = "property", global = true, value_name = "KEY=VALUE")]
-    pub property: Vec<String>,
+    pub(crate) property: Vec<String>,
     /// The application's configuration file (Java properties or TOML); use it for secrets.
     #[arg(long, global = true, value_name = "FILE")]
-    pub properties: Option<PathBuf>,
+    pub(crate) properties: Option<PathBuf>,
 }
 
 impl Connection {
-    /// Reads the settings and creates a client, which connects on its first request.
-    ///
-    /// # Errors
-    /// Fails with `Usage` if a setting is unreadable or unknown. No message contains a property's value.
-    pub fn open(&self) -> Result<KafkaCluster> {
-        cluster(&self.config()?)
-    }
-
     pub(crate) fn config(&self) -> Result<StreamsConfig> {
         let usage_error = |error: millstream::error::Error| Failure::new(Exit::Usage, error.to_string());
         let mut config = match &self.properties {

@@ -1,4 +1,4 @@
-//! The commands of the `millstream` tool as functions. Each works on any [`Cluster`], including the in-process one.
+//! The commands of the `millstream` tool. Each works on any [`Cluster`], including the in-process one.
 #![forbid(unsafe_code)]
 mod admin;
 mod arguments;
@@ -10,7 +10,6 @@ mod describe;
 mod escape;
 mod failure;
 mod internal_topics;
-mod invocation;
 mod keyed_lines;
 mod lag;
 mod list;
@@ -26,58 +25,56 @@ mod visibility;
 mod waker;
 mod write;
 
-use millstream::cluster::Cluster;
+use millstream::{StreamsConfig, cluster::Cluster};
 
-use crate::invocation::Options;
+use crate::arguments::Command;
 pub use crate::{
-    arguments::{Arguments, Command, DeadLetters, Filter, Reset, Topology},
-    connection::Connection,
+    arguments::Arguments,
     failure::{Exit, Failure},
-    invocation::Invocation,
-    moment::Begin,
     terminal::Terminal,
 };
 
-/// Connects to the cluster and runs the command in the arguments.
-///
-/// # Errors
-/// Same as [`run`]. Also fails if the connection settings are invalid.
-pub fn run_arguments(arguments: &Arguments, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
-    connect_and_dispatch(arguments, &Options::default(), terminal)
-}
-
-fn connect_and_dispatch(
-    arguments: &Arguments,
-    options: &Options,
-    terminal: &mut Terminal<'_>,
-) -> Result<Exit, Failure> {
-    // Comparing files needs no cluster.
-    if let Command::Topology(command) = &arguments.command {
-        return topology::run(command, terminal);
+impl Arguments {
+    /// Runs the command on the cluster that the arguments name.
+    ///
+    /// # Errors
+    /// Same as [`run_on`](Self::run_on). Also fails if the connection settings are invalid.
+    pub fn run(&self, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
+        // Comparing files needs no cluster.
+        if let Command::Topology(command) = &self.command {
+            return topology::run(command, terminal);
+        }
+        let config = self.connection.config()?;
+        self.dispatch(&connection::cluster(&config)?, &config, terminal)
     }
-    dispatch(&arguments.connection.open()?, &arguments.command, options, terminal)
-}
 
-/// Runs one command on a cluster.
-///
-/// # Errors
-/// A failure with the exit code and a message.
-pub fn run(cluster: &dyn Cluster, command: &Command, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
-    dispatch(cluster, command, &Options::default(), terminal)
-}
-
-fn dispatch(
-    cluster: &dyn Cluster,
-    command: &Command,
-    options: &Options,
-    terminal: &mut Terminal<'_>,
-) -> Result<Exit, Failure> {
-    match command {
-        Command::Describe { application } => describe::run(cluster, application, terminal)?,
-        Command::Lag { application, watch } => lag::run(cluster, application, *watch, terminal)?,
-        Command::Reset(reset) => reset::run(cluster, reset, &options.reset, terminal)?,
-        Command::DeadLetters(command) => dead_letters::run(cluster, command, options.replay, terminal)?,
-        Command::Topology(command) => return topology::run(command, terminal),
+    /// Runs the command on the given cluster.
+    ///
+    /// # Errors
+    /// A failure with the exit code and a message.
+    pub fn run_on(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
+        self.dispatch(cluster, &self.connection.config()?, terminal)
     }
-    Ok(Exit::Done)
+
+    fn dispatch(
+        &self,
+        cluster: &dyn Cluster,
+        config: &StreamsConfig,
+        terminal: &mut Terminal<'_>,
+    ) -> Result<Exit, Failure> {
+        match &self.command {
+            Command::Describe { application } => describe::run(cluster, application, terminal)?,
+            Command::Lag { application, watch } => lag::run(cluster, application, *watch, terminal)?,
+            Command::Reset(reset) => reset::run(cluster, reset, terminal)?,
+            Command::DeadLetters(command) => dead_letters::run(cluster, command, terminal)?,
+            Command::Topology(command) => return topology::run(command, terminal),
+            Command::List(list) => list.run(cluster, terminal)?,
+            Command::Read(read) => read.run(cluster, config, terminal)?,
+            Command::Write(write) => write.run(cluster, terminal)?,
+            Command::Compare(compare) => return compare.run(cluster, config, terminal),
+            Command::Promote(promote) => promote.run(cluster, terminal)?,
+            Command::Retire(retire) => retire.run(cluster, terminal)?,
+        }
+        Ok(Exit::Done)
+    }
 }

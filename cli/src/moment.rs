@@ -30,7 +30,7 @@ pub(crate) fn format_time(timestamp_ms: i64) -> String {
 
 /// The position from which a reset application reads its input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Begin {
+pub(crate) enum Begin {
     /// At the first record of each partition.
     Earliest,
     /// After the last record.

@@ -275,6 +275,7 @@ impl Retire {
         }
         internal::retire(cluster, id).map_err(failure)?;
         let args = Reset {
+            topic_from: Vec::new(),
             application: id.clone(),
             from: Begin::Earliest,
             state_dir: self.state_dir.clone(),

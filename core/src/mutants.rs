@@ -122,13 +122,6 @@ pub fn is_injected(mutant: Mutant) -> bool {
     INJECTED.get() == Some(mutant) || process_mutant() == Some(mutant)
 }
 
-/// The former name of [`is_injected`].
-#[cfg(feature = "mutants")]
-#[deprecated(note = "renamed to `is_injected`")]
-pub fn planted(mutant: Mutant) -> bool {
-    is_injected(mutant)
-}
-
 #[cfg(feature = "mutants")]
 fn process_mutant() -> Option<Mutant> {
     static NAMED: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
@@ -149,23 +142,8 @@ pub const fn is_injected(_mutant: Mutant) -> bool {
     false
 }
 
-/// The former name of [`is_injected`].
-#[cfg(not(feature = "mutants"))]
-#[inline(always)]
-#[deprecated(note = "renamed to `is_injected`")]
-pub const fn planted(mutant: Mutant) -> bool {
-    is_injected(mutant)
-}
-
 /// Injects a bug on this thread, or removes it if `mutant` is `None`.
 #[cfg(feature = "mutants")]
 pub fn inject(mutant: Option<Mutant>) {
     INJECTED.set(mutant);
-}
-
-/// The former name of [`inject`].
-#[cfg(feature = "mutants")]
-#[deprecated(note = "renamed to `inject`")]
-pub fn plant(mutant: Option<Mutant>) {
-    inject(mutant);
 }

@@ -29,7 +29,3 @@ pub use families::{Labels, MetricFamily, MetricKind, MetricSample, MetricValue};
 pub use histogram::Histogram;
 pub use memory::MemoryReport;
 pub use report::{ConnectorReport, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport};
-
-/// The former name of [`BlockedTask`].
-#[deprecated(note = "renamed to `BlockedTask`")]
-pub type Holdup = BlockedTask;

@@ -79,13 +79,6 @@ impl<K, V> Local<K, V> {
         self
     }
 
-    /// The former name of [`with_standbys`](Self::with_standbys).
-    #[must_use]
-    #[deprecated(note = "renamed to `with_standbys`")]
-    pub fn with_copies(self) -> Self {
-        self.with_standbys()
-    }
-
     /// Allows standby replicas that are at most `bound` stale to serve queries. If the replica is staler, the query
     /// fails with `Retry`. A healthy replica is less than a second stale. The bound also applies to an active task: it
     /// is too stale if no heartbeat has confirmed its assignment for `bound`, or for 5 s if that is longer.

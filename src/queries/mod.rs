@@ -31,10 +31,6 @@ pub use remote::Remote;
 pub use result::{Freshness, QueryResult};
 pub use scan::Scan;
 
-/// The former name of [`QueryResult`].
-#[deprecated(note = "renamed to `QueryResult`")]
-pub type Answer<T> = QueryResult<T>;
-
 use self::source::Source;
 use crate::{
     client::Progress,

@@ -77,13 +77,6 @@ impl<K, V> Remote<K, V> {
         self
     }
 
-    /// The former name of [`with_standbys`](Self::with_standbys).
-    #[must_use]
-    #[deprecated(note = "renamed to `with_standbys`")]
-    pub fn with_copies(self) -> Self {
-        self.with_standbys()
-    }
-
     /// Like [`Local::max_staleness`].
     #[must_use]
     pub fn max_staleness(mut self, bound: Duration) -> Self {

@@ -23,7 +23,10 @@ use super::{
 use crate::{
     application_scope,
     clock::Clock,
-    dsl::engine::{DropReason, Handlers, Topology, calls::CallRuntime, repeats::Repeats},
+    dsl::{
+        engine::{DropReason, Handlers, calls::CallRuntime, repeats::Repeats},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
     runtime::instance::calls::on_current_runtime,
     state::StateEngine,

@@ -8,7 +8,7 @@
 use rustc_hash::FxHashSet;
 
 use super::packed::RawRow;
-use crate::dsl::{engine::Topology, fnv};
+use crate::dsl::{fnv, topology::Topology};
 
 /// The restriction on which rows may share a round with a lane's input rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

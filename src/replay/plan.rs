@@ -13,7 +13,10 @@ use super::{
 use crate::{
     StreamsConfig,
     cluster::{TaskId, layout},
-    dsl::engine::{SourceIndex, Subtopology, TopicRef, Topology, lane_steps},
+    dsl::{
+        engine::{SourceIndex, TopicRef, lane_steps},
+        topology::{Subtopology, Topology},
+    },
     error::{Error, ErrorKind, Result},
     runtime::shared::{patterns::Patterns, topology::describe},
 };

@@ -8,9 +8,9 @@ use super::{
 };
 use crate::{
     dsl::{
-        engine::Topology,
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
 };

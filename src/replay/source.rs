@@ -22,10 +22,11 @@ use crate::{
     dsl::{
         engine::{
             GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, Stamp,
-            TaskEnvironment, TaskGraph, TopicRef, Topology,
+            TaskEnvironment, TaskGraph, TopicRef,
         },
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     runtime::shared::patterns::Patterns,

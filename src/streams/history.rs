@@ -16,7 +16,7 @@ use crate::{
     clock::Clock,
     cluster::Cluster,
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     replay::{
         Input,

@@ -14,7 +14,7 @@ use crate::{
     clock::{Clock, unthrottled},
     cluster::{Admin, Cluster},
     config::{KAFKA_SESSION_TIMEOUT, StreamsConfig},
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     handle::{Running, StreamsHandle},
     queries::Queries,

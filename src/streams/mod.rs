@@ -145,12 +145,6 @@ impl KafkaStreams {
         self.handle.stall()
     }
 
-    /// The former name of [`stall`](Self::stall).
-    #[deprecated(note = "renamed to `stall`")]
-    pub fn standstill(&self) -> Option<Stall> {
-        self.stall()
-    }
-
     /// Returns the counters since start-up.
     pub fn metrics(&self) -> MetricsSnapshot {
         self.metrics.snapshot()

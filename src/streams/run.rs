@@ -12,7 +12,7 @@ use futures::FutureExt;
 use super::{CloseOptions, KafkaStreamsBuilder, SyncFuture, stop_signal};
 use crate::{
     cluster::Cluster,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
 };
 

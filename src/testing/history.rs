@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::Result,
     runtime::{
         io::writer::SourceRecord,

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Cluster, TaskId, memory::MemoryCluster},
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, Result},
     hosting::views::Role,
     metrics::MetricsSnapshot,

@@ -639,7 +639,7 @@ fn draw_network_conditions(world: &mut World, faults: Faults) {
     world.network.small_fetches = world.random.chance(500);
     world.network.stale_end_offsets = world.random.chance(500);
     world.clients_retry = faults.losses && world.random.chance(500);
-    if faults.refusals {
+    if faults.spurious_fencing {
         world.network.fenced_per_mille = u32::try_from(world.random.log_uniform(1, 10)).unwrap_or(1);
     }
 }
@@ -669,7 +669,7 @@ fn trace_delivery_stage(
         && kind == RequestKind::Heartbeat
         && in_flight.is_abandoned
     {
-        world.count_event("answer to a heartbeat that nobody waited for");
+        world.count_event("response to an abandoned heartbeat");
     }
     let name = format!("{}", in_flight.instance);
     world.trace_event(&name, "net", || {

@@ -12,8 +12,8 @@ use crate::{
     StreamsConfig,
     cluster::Headers,
     dsl::{
-        engine::Topology,
         serde::{IntoSerde, Serde},
+        topology::Topology,
     },
     runtime::shared::{blueprint::ErrorHandler, stop_flags::UncaughtAction},
     versions::InDoubt,
@@ -478,13 +478,6 @@ impl Simulator {
     pub fn acl_revocations(mut self) -> Self {
         self.plan.denials = true;
         self
-    }
-
-    /// The former name of [`acl_revocations`](Self::acl_revocations).
-    #[must_use]
-    #[deprecated(note = "renamed to `acl_revocations`")]
-    pub fn denied_rights(self) -> Self {
-        self.acl_revocations()
     }
 
     /// Isolates an instance once during a commit, until others have taken over its tasks and repeated the work. By

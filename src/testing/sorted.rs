@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{checks::CheckResult, report::Records, simulator::Plan};
 use crate::{
-    dsl::{driver::TopologyTestDriver, engine::Subtopology},
+    dsl::{driver::TopologyTestDriver, topology::Subtopology},
     state::Headers,
 };
 

@@ -20,15 +20,15 @@ pub enum StateError {
         source: std::io::Error,
     },
     /// Files are corrupt or missing. The task must be wiped and restored from its changelogs.
-    #[error("{} is damaged ({message}); wipe the task, it is restored from its changelogs", path.display())]
-    Damaged {
+    #[error("{} is corrupt ({message}); wipe the task, it is restored from its changelogs", path.display())]
+    Corrupt {
         /// The database.
         path: PathBuf,
         /// The database's error message.
         message: String,
     },
     /// The process ID file is corrupt.
-    #[error("{} is damaged ({message}); delete that file: the instance then starts under a new identity", path.display())]
+    #[error("{} is corrupt ({message}); delete that file: the instance then starts under a new identity", path.display())]
     Identity {
         /// The file.
         path: PathBuf,
@@ -115,12 +115,6 @@ impl StateError {
 
     /// Returns whether wiping and restoring the task helps.
     pub fn is_corruption(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::MalformedRow { .. })
-    }
-
-    /// The former name of [`is_corruption`](Self::is_corruption).
-    #[deprecated(note = "renamed to `is_corruption`")]
-    pub fn is_damage(&self) -> bool {
-        self.is_corruption()
+        matches!(self, Self::Corrupt { .. } | Self::MalformedRow { .. })
     }
 }

@@ -16,7 +16,7 @@ use millstream::{
     ProcessingGuarantee::{self, AtLeastOnce, ExactlyOnce},
     State,
     cluster::{Isolation, TopicPartition, memory::MemoryCluster},
-    dsl::{engine::Topology, prelude::*},
+    dsl::{prelude::*, topology::Topology},
 };
 
 const GUARANTEES: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];

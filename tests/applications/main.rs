@@ -19,7 +19,6 @@ mod connect;
 mod decoded_aggregates;
 mod decoded_rolling;
 mod deferred_results;
-mod deprecated_names;
 mod due_work;
 mod early_queries;
 mod exact;

@@ -295,7 +295,7 @@ impl Cluster for EarlierRelease {
     fn admin(&self, client_id: &str) -> ClusterResult<Box<dyn Admin>> {
         self.0.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> ClusterResult<Option<Box<dyn millstream::cluster::GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> ClusterResult<Box<dyn millstream::cluster::GroupAdmin>> {
         self.0.group_admin(client_id)
     }
     fn classic_member(

@@ -8,12 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::support::forwarding::{ConsumerWrapper, Forwarding};
 use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, site::now_ms, visit};
 use millstream::{
     KafkaStreams,
     cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupClient, Isolation, Producer,
-        ProducerConfig, Result as ClusterResult, StartOffset, TopicPartition, Waker, memory::MemoryCluster,
+        Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupAdmin,
+        GroupClient, Isolation, Producer, ProducerConfig, Result as ClusterResult, StartOffset, TopicPartition, Waker,
+        memory::MemoryCluster,
     },
     dsl::prelude::*,
 };
@@ -107,12 +109,12 @@ struct SpuriousErrorConsumer {
 
 impl Cluster for SpuriousErrorCluster {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Consumer>> {
-        Ok(Box::new(SpuriousErrorConsumer {
+        Ok(Box::new(Forwarding(SpuriousErrorConsumer {
             inner: self.0.consumer(config, waker)?,
             admin: self.0.admin("bounds")?,
             has_returned_records: false,
             has_failed: self.1.clone(),
-        }))
+        })))
     }
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Producer>> {
         self.0.producer(config, waker)
@@ -123,17 +125,25 @@ impl Cluster for SpuriousErrorCluster {
     fn admin(&self, client: &str) -> ClusterResult<Box<dyn Admin>> {
         self.0.admin(client)
     }
+    fn classic_member(
+        &self,
+        client: &str,
+        group: &str,
+        waker: Arc<dyn Waker>,
+    ) -> ClusterResult<Box<dyn ClassicMember>> {
+        self.0.classic_member(client, group, waker)
+    }
+    fn group_admin(&self, client: &str) -> ClusterResult<Box<dyn GroupAdmin>> {
+        self.0.group_admin(client)
+    }
 }
 
-impl Consumer for SpuriousErrorConsumer {
-    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> ClusterResult<()> {
-        self.inner.assign(partition, start)
+impl ConsumerWrapper for SpuriousErrorConsumer {
+    fn inner(&self) -> &dyn Consumer {
+        &*self.inner
     }
-    fn unassign(&mut self, partition: &TopicPartition) {
-        self.inner.unassign(partition);
-    }
-    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> ClusterResult<()> {
-        self.inner.seek(partition, offset)
+    fn inner_mut(&mut self) -> &mut dyn Consumer {
+        &mut *self.inner
     }
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> ClusterResult<Fetched> {
         if self.has_returned_records && !self.has_failed.swap(true, SeqCst) {
@@ -143,9 +153,6 @@ impl Consumer for SpuriousErrorConsumer {
         let fetched = self.inner.fetch(partition, max_records)?;
         self.has_returned_records |= matches!(fetched, Fetched::Records(_));
         Ok(fetched)
-    }
-    fn serve(&mut self) -> ClusterResult<()> {
-        self.inner.serve()
     }
     fn bounds(&mut self, partition: &TopicPartition) -> ClusterResult<Option<(i64, i64)>> {
         let partition = std::slice::from_ref(partition);

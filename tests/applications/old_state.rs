@@ -6,7 +6,7 @@ use crate::support::{PARTITIONS, RawWriter, close, start_app, until, visit};
 use millstream::{
     KafkaStreams,
     cluster::{Isolation, memory::MemoryCluster},
-    dsl::{engine::Topology, prelude::*},
+    dsl::{prelude::*, topology::Topology},
 };
 
 fn write(cluster: &MemoryCluster, topic: &str, key: &str, value: Option<&str>) {

@@ -6,7 +6,7 @@ use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, cluster_with, start_
 use millstream::{
     Error, KafkaStreams, KafkaStreamsBuilder,
     cluster::{Isolation, memory::MemoryCluster},
-    dsl::{engine::Topology, prelude::*},
+    dsl::{prelude::*, topology::Topology},
 };
 
 const TASKS: i32 = 6;

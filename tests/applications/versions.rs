@@ -9,16 +9,17 @@ use std::{
     time::Duration,
 };
 
+use crate::support::forwarding::{Forwarding, GroupAdminWrapper};
 use crate::support::{
     self, Lines, TIMEOUT, app, close, cluster, commit_offsets, running_app, start_app, until, wait_for_counts,
 };
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
     cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, GroupDescription,
-        Isolation, OffsetToCommit, Producer, ProducerConfig, Waker, memory::MemoryCluster,
+        Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
+        GroupDescription, Isolation, OffsetToCommit, Producer, ProducerConfig, Waker, memory::MemoryCluster,
     },
-    dsl::{engine::Topology, prelude::*},
+    dsl::{prelude::*, topology::Topology},
 };
 
 type ClusterResult<T> = Result<T, ClusterError>;
@@ -203,7 +204,13 @@ impl DisconnectingGroupAdmin {
     }
 }
 
-impl GroupAdmin for DisconnectingGroupAdmin {
+impl GroupAdminWrapper for DisconnectingGroupAdmin {
+    fn inner(&self) -> &dyn GroupAdmin {
+        &*self.0
+    }
+    fn inner_mut(&mut self) -> &mut dyn GroupAdmin {
+        &mut *self.0
+    }
     fn describe(&mut self, group: &str, timeout: Duration) -> ClusterResult<Option<GroupDescription>> {
         self.admit_request()?.describe(group, timeout)
     }
@@ -231,12 +238,20 @@ impl Cluster for DisconnectingCluster {
     fn admin(&self, client_id: &str) -> ClusterResult<Box<dyn Admin>> {
         self.cluster.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> ClusterResult<Option<Box<dyn GroupAdmin>>> {
-        let groups = self.cluster.group_admin(client_id)?.unwrap();
-        Ok(Some(Box::new(DisconnectingGroupAdmin(
+    fn group_admin(&self, client_id: &str) -> ClusterResult<Box<dyn GroupAdmin>> {
+        let groups = self.cluster.group_admin(client_id)?;
+        Ok(Box::new(Forwarding(DisconnectingGroupAdmin(
             groups,
             self.remaining_requests.clone(),
         ))))
+    }
+    fn classic_member(
+        &self,
+        client: &str,
+        group: &str,
+        waker: Arc<dyn Waker>,
+    ) -> ClusterResult<Box<dyn ClassicMember>> {
+        self.cluster.classic_member(client, group, waker)
     }
 }
 

@@ -8,6 +8,7 @@
 )]
 
 pub mod end_txn;
+pub mod forwarding;
 mod instances;
 pub mod log;
 pub mod old_broker;
@@ -30,10 +31,7 @@ use millstream::cluster::{
     Cluster, ConsumerConfig, Fetched, Isolation, NoopWaker, Producer, ProducerConfig, StartOffset, TopicPartition,
     memory::{MemoryCluster, RequestKind},
 };
-use millstream::dsl::{
-    engine::{RawRecord, Topology},
-    prelude::*,
-};
+use millstream::dsl::{engine::RawRecord, prelude::*, topology::Topology};
 use millstream::{Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder};
 
 pub use instances::*;

@@ -85,6 +85,6 @@ pub fn set_topic_config(cluster: &MemoryCluster, topic: &str, name: &str, value:
 
 /// Commits offsets from outside the group, as an operator's tool does.
 pub fn commit_offsets(cluster: &MemoryCluster, group: &str, offsets: &[OffsetToCommit]) {
-    let mut groups = cluster.group_admin("operator").unwrap().unwrap();
+    let mut groups = cluster.group_admin("operator").unwrap();
     groups.commit(group, offsets, TIMEOUT).unwrap();
 }

@@ -1,7 +1,7 @@
 //! Reasons why replaying a dead letter could be unsafe.
 use millstream::state::Headers;
 
-use crate::invocation::ReplayOptions;
+use crate::arguments::ReplayOptions;
 
 /// The header in which Millstream records whether the failed record had already changed state or produced output.
 pub(super) const REPLAY_HEADER: &str = "millstream.replay";

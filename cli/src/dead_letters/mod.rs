@@ -10,16 +10,16 @@ mod writer;
 
 use millstream::cluster::Cluster;
 
-use crate::{arguments::DeadLetters, failure::Result, invocation::ReplayOptions, terminal::Terminal};
+use crate::{arguments::DeadLetters, failure::Result, terminal::Terminal};
 
-pub(crate) fn run(
-    cluster: &dyn Cluster,
-    command: &DeadLetters,
-    options: ReplayOptions,
-    terminal: &mut Terminal<'_>,
-) -> Result {
+pub(crate) fn run(cluster: &dyn Cluster, command: &DeadLetters, terminal: &mut Terminal<'_>) -> Result {
     match command {
         DeadLetters::List { filter, values } => list::run(cluster, filter, *values, terminal),
-        DeadLetters::Replay { filter, dry_run, yes } => replay::run(cluster, filter, options, *dry_run, *yes, terminal),
+        DeadLetters::Replay {
+            filter,
+            dry_run,
+            yes,
+            options,
+        } => replay::run(cluster, filter, *options, *dry_run, *yes, terminal),
     }
 }

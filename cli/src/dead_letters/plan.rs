@@ -14,9 +14,9 @@ use super::{
 use crate::{
     admin::ClusterAdmin,
     arguments::Filter,
+    arguments::ReplayOptions,
     escape::escape,
     failure::Result,
-    invocation::ReplayOptions,
     terminal::{row, table},
 };
 

@@ -17,9 +17,9 @@ use super::{
 use crate::{
     admin::ClusterAdmin,
     arguments::Filter,
+    arguments::ReplayOptions,
     escape::escape,
     failure::{Exit, Failure, Result},
-    invocation::ReplayOptions,
     terminal::Terminal,
 };
 

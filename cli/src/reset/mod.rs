@@ -13,18 +13,12 @@ use crate::{
     admin::ClusterAdmin,
     arguments::Reset,
     failure::{Exit, Failure, Result},
-    invocation::ResetOptions,
     terminal::Terminal,
 };
 
-pub(crate) fn run(
-    cluster: &dyn Cluster,
-    reset_args: &Reset,
-    options: &ResetOptions,
-    terminal: &mut Terminal<'_>,
-) -> Result {
+pub(crate) fn run(cluster: &dyn Cluster, reset_args: &Reset, terminal: &mut Terminal<'_>) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
-    let plan = Plan::build(cluster, &mut admin, reset_args, options)?;
+    let plan = Plan::build(cluster, &mut admin, reset_args)?;
     if plan.is_version {
         let message = "a version of a service cannot be reset; rebuild its state in a follower, promote that, and use `millstream retire`";
         return Err(Failure::new(Exit::Refused, message));
@@ -71,7 +65,7 @@ pub(crate) fn remove(
     args: &Reset,
     keeps_positions: bool,
 ) -> Result<Vec<String>> {
-    let mut plan = match Plan::build(cluster, admin, args, &ResetOptions::default()) {
+    let mut plan = match Plan::build(cluster, admin, args) {
         Err(failure) if failure.exit == Exit::Missing => return Ok(Vec::new()),
         plan => plan?,
     };

@@ -17,7 +17,6 @@ use crate::{
     escape::escape,
     failure::{Exit, Failure, Result},
     internal_topics::{is_changelog, is_internal},
-    invocation::ResetOptions,
     terminal::{row, table},
     visibility::require_inputs,
 };
@@ -56,12 +55,7 @@ pub(super) fn backup_group(application: &str) -> String {
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn build(
-        cluster: &'a dyn Cluster,
-        admin: &mut ClusterAdmin,
-        reset_args: &Reset,
-        options: &ResetOptions,
-    ) -> Result<Self> {
+    pub(super) fn build(cluster: &'a dyn Cluster, admin: &mut ClusterAdmin, reset_args: &Reset) -> Result<Self> {
         let name = &reset_args.application;
         if let Some(topic) = reset_args.internal_topic.iter().find(|topic| !is_internal(name, topic)) {
             let message = format!(
@@ -73,7 +67,7 @@ impl<'a> Plan<'a> {
         let found = admin.application(name)?;
         require_no_members(name, &found)?;
         require_inputs(cluster, admin, name, &found)?;
-        let known = known_topics(admin, &found, reset_args, options)?;
+        let known = known_topics(admin, &found, reset_args)?;
         let existing = admin.topics.topics(REQUEST_TIMEOUT)?;
         let is_version = existing.contains(&millstream::versions::internal::versions_topic(name));
         let mut kept_positions = StoredPositions::read(cluster, name, &existing)?;
@@ -105,7 +99,7 @@ impl<'a> Plan<'a> {
         let groups = admin.groups.groups(REQUEST_TIMEOUT).unwrap_or_default();
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
-        let positions = begin::positions(&inputs, reset_args.from, &options.topic_from)?;
+        let positions = begin::positions(&inputs, reset_args.from, &reset_args.topic_from)?;
         let (begin, warnings) = begin::offsets(admin, &positions, !changelogs.is_empty())?;
         changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest::topic(name)));
         Ok(Self {
@@ -180,12 +174,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Returns the topics that certainly belong to the application, as its input or as internal ones.
-fn known_topics(
-    admin: &mut ClusterAdmin,
-    found: &Application,
-    reset_args: &Reset,
-    options: &ResetOptions,
-) -> Result<BTreeSet<String>> {
+fn known_topics(admin: &mut ClusterAdmin, found: &Application, reset_args: &Reset) -> Result<BTreeSet<String>> {
     let name = &reset_args.application;
     let mut known = found.inputs();
     let described = found.topology.iter().flat_map(|topology| &topology.subtopologies);
@@ -198,7 +187,7 @@ fn known_topics(
     known.extend([manifest::topic(name), manifest::progress_topic(name)]);
     if found.topology.is_none() {
         // Only committed offsets show the input topics of a classic group, and offsets expire. So trust `--topic-from`.
-        let named = options.topic_from.iter().map(|(topic, _)| topic.clone());
+        let named = reset_args.topic_from.iter().map(|(topic, _)| topic.clone());
         known.extend(named.filter(|topic| !is_internal(name, topic)));
     }
     Ok(known)

@@ -9,7 +9,7 @@ use std::{
 use crate::support::{self, APP, cluster, count, fail, faulty::Faulty, run_word_count, start, succeed, write};
 use clap::Parser;
 use millstream::prelude::*;
-use millstream_cli::{Arguments, Command, Exit, Terminal, run, run_arguments};
+use millstream_cli::{Arguments, Exit, Terminal};
 use serde_json::Value;
 
 fn json(cluster: &MemoryCluster, arguments: &[&str]) -> Value {
@@ -108,7 +108,7 @@ async fn list_shows_applications_but_no_plain_consumers() {
         .unwrap();
     app.until_caught_up(support::TIMEOUT).await.unwrap();
     let offset = OffsetToCommit::new(TopicPartition::new("lines", 0), 0, "");
-    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
     groups.commit("plain", &[offset], support::TIMEOUT).unwrap();
     let text = succeed(&cluster, &["list"]);
     let words: Vec<&str> = text.split_whitespace().skip(4).collect();
@@ -135,11 +135,8 @@ async fn watch_repeats_until_output_is_closed() {
     let (cluster, _dir) = run_word_count(&["a b"]).await;
     let mut out = ClosingOutput(2);
     let mut terminal = Terminal::unattended(&mut out, false);
-    let watch = Command::Lag {
-        application: APP.into(),
-        watch: true,
-    };
-    assert_eq!(run(&cluster, &watch, &mut terminal).unwrap_err().exit, Exit::Done);
+    let watch = Arguments::try_parse_from(["millstream", "lag", APP, "--watch"]).unwrap();
+    assert_eq!(watch.run_on(&cluster, &mut terminal).unwrap_err().exit, Exit::Done);
     assert_eq!(out.0, 0, "the lag should be printed twice");
 }
 
@@ -160,7 +157,7 @@ fn unresponsive_broker_times_out() {
     let mut out = Vec::new();
     let mut terminal = Terminal::unattended(&mut out, false);
     let start = Instant::now();
-    let failure = run_arguments(&arguments, &mut terminal).unwrap_err();
+    let failure = arguments.run(&mut terminal).unwrap_err();
     assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
     assert!(start.elapsed() < Duration::from_secs(15), "{:?}", start.elapsed());
 }

@@ -151,7 +151,7 @@ fn reset_keeps_the_topics_of_an_application_with_a_longer_id() {
             1,
         )
         .unwrap();
-    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
     let offset = |topic: &str| OffsetToCommit::new(TopicPartition::new(topic, 0), 0, "");
     for group in [APP, "count-eu"] {
         groups.commit(group, &[offset("lines")], support::TIMEOUT).unwrap();
@@ -245,7 +245,7 @@ async fn topic_from_earliest_keeps_the_rows_of_a_table() {
 }
 
 fn delete_group(cluster: &MemoryCluster) {
-    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
     groups.delete(APP, support::TIMEOUT).unwrap();
 }
 

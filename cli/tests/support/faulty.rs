@@ -8,10 +8,12 @@ use std::{
 };
 
 use millstream::cluster::{
-    Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, GroupDescription,
-    GroupMembers, Isolation, OffsetToCommit, Producer, ProducerConfig, Result, TopicInfo, TopicPartition, Waker,
-    codes::UNSTABLE_OFFSET_COMMIT, memory::MemoryCluster,
+    Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
+    GroupDescription, GroupMembers, Isolation, OffsetToCommit, Producer, ProducerConfig, Result, TopicInfo,
+    TopicPartition, Waker, codes::UNSTABLE_OFFSET_COMMIT, memory::MemoryCluster,
 };
+
+use super::forwarding::{AdminWrapper, Forwarding, GroupAdminWrapper};
 
 /// Lets the first `remaining_successes` offset commits and group or topic deletions succeed, and fails all later ones.
 #[derive(Clone)]
@@ -50,29 +52,32 @@ impl Cluster for Faulty {
         self.cluster.group(client_id, group_id, waker)
     }
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
-        Ok(Box::new(FaultyClient(self.clone(), self.cluster.admin(client_id)?)))
+        Ok(Box::new(Forwarding(FaultyClient(
+            self.clone(),
+            self.cluster.admin(client_id)?,
+        ))))
     }
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
         let admin = self.cluster.group_admin(client_id)?;
-        Ok(admin.map(|admin| Box::new(FaultyClient(self.clone(), admin)) as Box<dyn GroupAdmin>))
+        Ok(Box::new(Forwarding(FaultyClient(self.clone(), admin))))
+    }
+    fn classic_member(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        self.cluster.classic_member(client, group, waker)
     }
 }
 
-impl GroupAdmin for FaultyClient<dyn GroupAdmin> {
-    fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>> {
-        self.1.describe(group, timeout)
+impl GroupAdminWrapper for FaultyClient<dyn GroupAdmin> {
+    fn inner(&self) -> &dyn GroupAdmin {
+        &*self.1
     }
-    fn members(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupMembers>> {
-        self.1.members(group, timeout)
+    fn inner_mut(&mut self) -> &mut dyn GroupAdmin {
+        &mut *self.1
     }
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
         match self.0.is_committing {
             true => Err(ClusterError::new(ErrorClass::Retry, UNSTABLE_OFFSET_COMMIT, "unstable")),
             false => self.1.committed(group, timeout),
         }
-    }
-    fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
-        self.1.last_committed(group, timeout)
     }
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()> {
         let Self(faulty, admin) = self;
@@ -84,37 +89,15 @@ impl GroupAdmin for FaultyClient<dyn GroupAdmin> {
     }
 }
 
-impl Admin for FaultyClient<dyn Admin> {
-    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
-        self.1.partition_counts(topics, timeout)
+impl AdminWrapper for FaultyClient<dyn Admin> {
+    fn inner(&self) -> &dyn Admin {
+        &*self.1
     }
-    fn topics(&mut self, timeout: Duration) -> Result<Vec<String>> {
-        self.1.topics(timeout)
-    }
-    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
-        self.1.create_topics(topics, timeout)
+    fn inner_mut(&mut self) -> &mut dyn Admin {
+        &mut *self.1
     }
     fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
         let Self(faulty, admin) = self;
         faulty.change(|| admin.delete_topics(topics, timeout))
-    }
-    fn offsets(
-        &mut self,
-        partitions: &[TopicPartition],
-        isolation: Isolation,
-        timeout: Duration,
-    ) -> Result<Vec<(i64, i64)>> {
-        self.1.offsets(partitions, isolation, timeout)
-    }
-    fn offsets_since(
-        &mut self,
-        partitions: &[TopicPartition],
-        since_ms: i64,
-        timeout: Duration,
-    ) -> Result<Vec<Option<i64>>> {
-        self.1.offsets_since(partitions, since_ms, timeout)
-    }
-    fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
-        self.1.delete_records(below, timeout)
     }
 }

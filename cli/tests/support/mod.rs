@@ -7,11 +7,14 @@
 )]
 
 pub mod faulty;
+#[path = "../../../tests/support/forwarding.rs"]
+mod forwarding;
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
+use clap::Parser;
 use millstream::{cluster::Cluster, prelude::*};
-use millstream_cli::{Exit, Failure, Invocation, Terminal};
+use millstream_cli::{Arguments, Exit, Failure, Terminal};
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub const APP: &str = "count";
@@ -93,10 +96,10 @@ pub fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
 
 /// Runs a command non-interactively and returns its outcome and output.
 pub fn command(cluster: &dyn Cluster, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
-    let invocation = Invocation::try_parse_from([&["millstream"], arguments].concat()).unwrap();
+    let parsed = Arguments::try_parse_from([&["millstream"], arguments].concat()).unwrap();
     let mut out = Vec::new();
-    let mut terminal = Terminal::unattended(&mut out, invocation.json());
-    let outcome = invocation.run_on(cluster, &mut terminal);
+    let mut terminal = Terminal::unattended(&mut out, parsed.json);
+    let outcome = parsed.run_on(cluster, &mut terminal);
     (outcome, String::from_utf8(out).unwrap())
 }
 

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{
-    ClusterError, ErrorClass, OffsetToCommit, Result, TaskLists, TopologyDescription, codes::UNSUPPORTED_VERSION,
-};
+use crate::{OffsetToCommit, Result, TaskLists, TopologyDescription};
 
 /// A streams group as its coordinator knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,41 +49,22 @@ pub struct GroupMember {
 pub trait GroupAdmin: Send {
     /// Describes a streams group, or returns `None` if it does not exist.
     fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>>;
-    /// Lists the members of a group of either kind, or returns `None` if it does not exist. The default implementation
-    /// fails.
-    fn members(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupMembers>> {
-        Err(unsupported(&format!("list the members of group {group}")))
-    }
+    /// Lists the members of a group of either kind, or returns `None` if it does not exist.
+    fn members(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupMembers>>;
     /// Returns the protocol that a group's members use or last used. Returns `None` if the group does not exist or has
-    /// only offsets. The default implementation fails.
-    fn protocol(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupKind>> {
-        Err(unsupported(&format!("look up the protocol of group {group}")))
-    }
-    /// Returns the sorted IDs of all groups that the principal may describe. The default implementation fails.
-    fn groups(&mut self, _timeout: Duration) -> Result<Vec<String>> {
-        Err(unsupported("list groups"))
-    }
+    /// only offsets.
+    fn protocol(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupKind>>;
+    /// Returns the sorted IDs of all groups that the principal may describe.
+    fn groups(&mut self, timeout: Duration) -> Result<Vec<String>>;
     /// Returns all committed offsets of a group. Fails with `Retry` while an open transaction has a pending offset.
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
-    /// Like [`committed`](Self::committed), but ignores open transactions. The default implementation does not.
+    /// Like [`committed`](Self::committed), but ignores open transactions.
     #[doc(hidden)]
-    fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
-        self.committed(group, timeout)
-    }
+    fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
     /// Commits offsets, and creates the group if necessary. Fails with `Migrated` if it has members.
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
-    /// Sets the given group configs, named as on the broker, and keeps the others. The default implementation fails.
-    fn set_configs(&mut self, group: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        Err(unsupported(&format!("change the settings of group {group}")))
-    }
+    /// Sets the given group configs, named as on the broker, and keeps the others.
+    fn set_configs(&mut self, group: &str, configs: &[(String, String)], timeout: Duration) -> Result<()>;
     /// Deletes a group and its offsets, if it exists. Fails with `Migrated` if it has members.
     fn delete(&mut self, group: &str, timeout: Duration) -> Result<()>;
-}
-
-fn unsupported(what: &str) -> ClusterError {
-    ClusterError::new(
-        ErrorClass::Fatal,
-        UNSUPPORTED_VERSION,
-        format!("this client cannot {what}"),
-    )
 }

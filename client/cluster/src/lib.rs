@@ -23,13 +23,6 @@ mod record_size;
 mod rejected;
 mod throttling;
 
-/// The former name of [`log_throttle`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `log_throttle`")]
-pub mod repeated {
-    pub use crate::log_throttle::*;
-}
-
 use std::{collections::BTreeSet, num::NonZeroU128, ops::Range, sync::Arc, time::Duration};
 
 pub use classic::ClassicMember;
@@ -44,8 +37,6 @@ pub use record_size::RecordSize;
 pub use rejected::{RecordPrint, RefusedRecord};
 #[doc(hidden)]
 pub use throttling::{Stopwatch, Throttling};
-
-use crate::codes::UNSUPPORTED_VERSION;
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -254,26 +245,13 @@ pub trait Cluster: Send + Sync {
     /// Creates a client for a group's heartbeats and offsets.
     #[doc(hidden)]
     fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>>;
-    /// Creates a member of a classic group. The default implementation fails.
+    /// Creates a member of a classic group.
     #[doc(hidden)]
-    fn classic_member(
-        &self,
-        _client_id: &str,
-        group_id: &str,
-        _waker: Arc<dyn Waker>,
-    ) -> Result<Box<dyn ClassicMember>> {
-        Err(ClusterError::new(
-            ErrorClass::Fatal,
-            UNSUPPORTED_VERSION,
-            format!("cannot join {group_id}: this cluster has no classic groups"),
-        ))
-    }
+    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>>;
     /// Creates a client for topic administration.
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>>;
-    /// Creates a client for group administration, or returns `None` (the default) if that is unsupported.
-    fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
-        Ok(None)
-    }
+    /// Creates a client for group administration.
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>>;
     /// Returns the delays that quotas impose on all its clients. Default: there are none.
     #[doc(hidden)]
     fn throttling(&self) -> Throttling {
@@ -310,7 +288,7 @@ impl<C: Cluster + ?Sized> Cluster for Arc<C> {
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
         (**self).admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
         (**self).group_admin(client_id)
     }
     fn throttling(&self) -> Throttling {
@@ -382,22 +360,16 @@ pub trait Consumer: Send {
     /// Does background work, and returns errors that concern no particular partition. Call it once per loop.
     fn serve(&mut self) -> Result<()>;
     /// Returns the last stable offset or high watermark from the latest response, without sending a request. Returns
-    /// `None` (the default) if it is unknown.
-    fn end(&self, partition: &TopicPartition) -> Option<i64> {
-        let _ = partition;
-        None
-    }
+    /// `None` if it is unknown.
+    fn end(&self, partition: &TopicPartition) -> Option<i64>;
     /// Like [`end`](Self::end), which is the default, but includes the records that an open transaction hides.
     #[doc(hidden)]
     fn high_watermark(&self, partition: &TopicPartition) -> Option<i64> {
         self.end(partition)
     }
     /// Requests the start and end offsets from the partition's leader, to confirm an out-of-range error. Blocks for at
-    /// most a second. If this returns `None` (the default), the caller trusts the error without confirmation.
-    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        let _ = partition;
-        Ok(None)
-    }
+    /// most a second. If this returns `None`, the caller trusts the error without confirmation.
+    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>>;
     /// Makes the consumer record in `failures` the partitions whose fetches keep failing. The consumer updates these
     /// entries in `serve`.
     #[doc(hidden)]
@@ -406,16 +378,10 @@ pub trait Consumer: Send {
     }
     /// Returns the topic ID of an assigned partition, without sending a request. If the brokers support topic IDs, the
     /// ID is known by the time `fetch` returns `Records`, `End` or a `Corrupted` error.
-    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
-        let _ = partition;
-        None
-    }
+    fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId>;
     /// Returns the offset at which the leader's log diverges from the consumed records. It is available after `fetch`
     /// has failed with [`ClusterError::LOG_TRUNCATED`], until the next `seek` or `unassign` of the partition.
-    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
-        let _ = partition;
-        None
-    }
+    fn truncated_at(&self, partition: &TopicPartition) -> Option<i64>;
     /// Returns the first offset since the last `assign` or `seek` at which compaction has removed a record. It is known
     /// before any later record is returned. A consumer that cannot tell returns -1, which is the default.
     #[doc(hidden)]
@@ -425,15 +391,10 @@ pub trait Consumer: Send {
     }
     /// Returns the leader epoch of the batch just below `position`. Returns `None` unless the consumer has read or
     /// validated that batch since the last `assign` or `seek` of the partition.
-    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
-        let _ = (partition, position);
-        None
-    }
+    fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32>;
     /// Sets the expected leader epoch of the record just below the position (KIP-320). Call it right after `assign` or
     /// `seek`. If the log has diverged, `fetch` fails with [`ClusterError::LOG_TRUNCATED`].
-    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
-        let _ = (partition, leader_epoch);
-    }
+    fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32);
 }
 
 /// A producer's handle for a topic, which avoids a lookup by name for each record.
@@ -535,12 +496,6 @@ impl GroupIdentity {
     pub fn non_member(group_id: &str) -> Self {
         Self::new(group_id, "", -1)
     }
-
-    /// The former name of [`non_member`](Self::non_member).
-    #[deprecated(note = "renamed to `non_member`")]
-    pub fn nobody(group_id: &str) -> Self {
-        Self::non_member(group_id)
-    }
 }
 
 /// The state of a polled operation.
@@ -564,30 +519,21 @@ pub trait Producer: Send {
     /// bounded time.
     fn partition_count(&mut self, topic: TopicHandle) -> Result<i32>;
     /// Refreshes the partition count. Added partitions can be written to afterwards.
-    fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
-        self.partition_count(topic)
-    }
+    fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32>;
     /// Queues a record. Fails with `Refused` if the client can determine that the brokers would reject it.
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent>;
     /// Measures a record without sending it. Fails with `Refused` if `send` would reject it for its size. May return
-    /// `None` if the size is certainly at most `above` bytes. The default estimates from key, value and headers.
-    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
-        let _ = above;
-        Ok(Some(RecordSize::Estimated(record.payload_bytes())))
-    }
+    /// `None` if the size is certainly at most `above` bytes.
+    fn measure(&mut self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>>;
     /// Declares a topic for copies of records that other producers may have compressed. `max.request.size` does not apply
     /// to its records, and one that exceeds `max_bytes` is compressed whatever `compression.type` says. Call it before
-    /// [`topic`](Self::topic), and again when the limit is known or has changed. The default does nothing.
+    /// [`topic`](Self::topic), and again when the limit is known or has changed.
     #[doc(hidden)]
-    fn accept_copies(&mut self, topic: &str, max_bytes: usize) {
-        let _ = (topic, max_bytes);
-    }
+    fn accept_copies(&mut self, topic: &str, max_bytes: usize);
     /// Returns the records that a broker has rejected, each only once. Call it after another method has failed. The
     /// caller then reprocesses its input, which produces these records again. It skips each of them, or sends it
     /// in a batch of its own to find out which record the broker rejects.
-    fn take_refused(&mut self) -> Vec<RefusedRecord> {
-        Vec::new()
-    }
+    fn take_refused(&mut self) -> Vec<RefusedRecord>;
     /// Processes delivery reports. An undeliverable record is reported once, either here or by `poll_flush`.
     fn serve(&mut self) -> Result<()>;
     /// Fences earlier producers with the same transactional ID and resolves their transactions. Poll it until done.
@@ -600,9 +546,7 @@ pub trait Producer: Send {
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>>;
     /// Returns `false` if the last commit succeeded, but a duplicate of one of its requests may still be in flight.
     /// The broker could apply that duplicate to the next transaction, so the caller must replace the producer first.
-    fn is_settled(&self) -> bool {
-        true
-    }
+    fn is_settled(&self) -> bool;
     /// Aborts the open transaction. Poll it until done.
     fn poll_abort(&mut self) -> Result<Step<()>>;
     /// Calls `f` with the highest acknowledged offset of each partition written since the last call. Changelog
@@ -852,9 +796,7 @@ pub trait GroupClient: Send {
     /// Returns the next completed request, if any.
     fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)>;
     /// Returns the query endpoints of all instances, if a response since the last call included them.
-    fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
-        None
-    }
+    fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>>;
     /// Sets the offsets that later heartbeats report, if the brokers accept them. Each inactive task with local state
     /// has the sum of its changelog offsets, and that of the end offsets if it is a replica.
     #[doc(hidden)]
@@ -864,17 +806,11 @@ pub trait GroupClient: Send {
 /// Manages topics. Each call blocks for up to `timeout`, so do not call these methods while processing records.
 pub trait Admin: Send {
     /// Returns the cluster ID, if there is one.
-    fn cluster_id(&mut self, _timeout: Duration) -> Result<Option<String>> {
-        Ok(None)
-    }
+    fn cluster_id(&mut self, timeout: Duration) -> Result<Option<String>>;
     /// Returns the ID of each topic, or `None` where the topic does not exist or the brokers have no IDs.
-    fn topic_ids(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<Option<TopicId>>> {
-        Ok(vec![None; topics.len()])
-    }
+    fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>>;
     /// Returns one setting of each topic, or `None` where it is unknown.
-    fn topic_setting(&mut self, topics: &[String], _name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
-        Ok(vec![None; topics.len()])
-    }
+    fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>>;
     /// Returns the partition counts of those topics that exist.
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>>;
     /// Lets brokers with `auto.create.topics.enable` create missing topics. Returns those that are still missing.
@@ -883,14 +819,8 @@ pub trait Admin: Send {
         let is_missing = |topic: &&String| !present.iter().any(|(name, _)| name == *topic);
         Ok(topics.iter().filter(is_missing).cloned().collect())
     }
-    /// Lists the topics that the principal may describe. The default implementation fails.
-    fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
-        Err(ClusterError::new(
-            ErrorClass::Fatal,
-            0,
-            "this client cannot list topics",
-        ))
-    }
+    /// Lists the topics that the principal may describe.
+    fn topics(&mut self, timeout: Duration) -> Result<Vec<String>>;
     /// Returns all partitions of those topics that exist.
     fn partitions(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<TopicPartition>> {
         let of = |(topic, count): (String, i32)| {
@@ -938,14 +868,8 @@ pub trait Admin: Send {
     ) -> Result<Vec<Option<i64>>>;
     /// Deletes the records below the given offsets, to purge repartition topics.
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()>;
-    /// Changes the given settings of a topic and keeps the others. The default implementation fails.
-    fn set_topic_configs(&mut self, topic: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        Err(ClusterError::new(
-            ErrorClass::Fatal,
-            0,
-            format!("this client cannot change the settings of topic {topic}"),
-        ))
-    }
+    /// Changes the given settings of a topic and keeps the others.
+    fn set_topic_configs(&mut self, topic: &str, configs: &[(String, String)], timeout: Duration) -> Result<()>;
     /// Returns the topics for which the brokers report that the principal lacks `WRITE`. Default: none.
     #[doc(hidden)]
     fn unwritable_topics(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {

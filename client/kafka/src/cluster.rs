@@ -366,8 +366,8 @@ impl Cluster for KafkaCluster {
         Ok(Box::new(self.wire.admin(client_id)))
     }
 
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
-        Ok(Some(Box::new(self.wire.group_admin(client_id))))
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
+        Ok(Box::new(self.wire.group_admin(client_id)))
     }
 
     fn throttling(&self) -> Throttling {

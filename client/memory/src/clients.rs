@@ -40,7 +40,7 @@ impl Cluster for MemoryCluster {
         Ok(Box::new(MemoryAdmin(self.clone())))
     }
 
-    fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
-        Ok(Some(Box::new(MemoryAdmin(self.clone()))))
+    fn group_admin(&self, _client_id: &str) -> Result<Box<dyn GroupAdmin>> {
+        Ok(Box::new(MemoryAdmin(self.clone())))
     }
 }

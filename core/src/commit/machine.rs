@@ -47,9 +47,9 @@ pub struct Settings {
     /// The delay before a step is retried.
     pub backoff: Duration,
     /// How long a transactional commit is retried before its outcome counts as unknown.
-    pub patience: Duration,
+    pub commit_timeout: Duration,
     /// How long any other step is retried before it fails (`task.timeout.ms`).
-    pub endurance: Duration,
+    pub task_timeout: Duration,
 }
 
 enum State {
@@ -181,8 +181,8 @@ impl CommitMachine {
     /// looked up. Other steps wait for the cluster to recover or be repaired.
     fn step_timeout(&self) -> Duration {
         match self.state {
-            State::Transaction => self.settings.patience,
-            _ => self.settings.endurance,
+            State::Transaction => self.settings.commit_timeout,
+            _ => self.settings.task_timeout,
         }
     }
 

@@ -133,8 +133,8 @@ fn machine(exactly_once: bool) -> CommitMachine {
     CommitMachine::new(Settings {
         exactly_once,
         backoff: Duration::from_millis(100),
-        patience: Duration::from_secs(10),
-        endurance: Duration::from_secs(10),
+        commit_timeout: Duration::from_secs(10),
+        task_timeout: Duration::from_secs(10),
     })
 }
 

@@ -8,9 +8,9 @@ use std::{collections::VecDeque, rc::Rc};
 use crate::{
     cluster::RecordBatch,
     dsl::{
-        engine::{RawRecord, Topology, repeats},
+        engine::{RawRecord, repeats},
         serde::SerdeError,
-        topology::{StoreKeys, changes},
+        topology::{StoreKeys, Topology, changes},
     },
     error::{Error, ErrorKind, Result},
     state::{MergeValues, NoChangelog, Rekeying, StateError, StoreSpec, TaskDatabase, TaskState, unstaged},

@@ -12,9 +12,12 @@ use std::{
 
 use crate::{
     cluster::{RecordBatch, TaskId, TopicPartition},
-    dsl::engine::{
-        Collector, CollectorError, GraphOptions, GraphPart, Handlers, HeaderSource, OutgoingRecord, ProcessError,
-        ProcessErrorKind, RawHeaders, RawRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, Topology,
+    dsl::{
+        engine::{
+            Collector, CollectorError, GraphOptions, GraphPart, Handlers, HeaderSource, OutgoingRecord, ProcessError,
+            ProcessErrorKind, RawHeaders, RawRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph,
+        },
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     state::{

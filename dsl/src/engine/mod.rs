@@ -52,8 +52,6 @@ mod versioned_tables;
 pub(crate) mod warnings;
 mod wrapper;
 
-// Re-exported for compatibility.
-pub use crate::topology::{StoreDefinition, Subtopology, Topology};
 #[doc(inline)]
 pub use calls::CallMetrics;
 pub(crate) use current_record::copy_into;

@@ -13,12 +13,6 @@ pub fn inject(name: Option<&'static str>) {
     INJECTED.set(name);
 }
 
-/// The former name of [`inject`].
-#[deprecated(note = "renamed to `inject`")]
-pub fn plant(name: Option<&'static str>) {
-    inject(name);
-}
-
 /// Whether the bug of this name is active on the current thread.
 #[inline(always)]
 pub fn is_injected(name: &str) -> bool {
@@ -28,11 +22,4 @@ pub fn is_injected(name: &str) -> bool {
 /// The one bug that every debug build contains, because a test injects it without the feature.
 pub(crate) fn is_stamp_not_committed() -> bool {
     (AVAILABLE || cfg!(debug_assertions)) && INJECTED.get() == Some("StampNotCommitted")
-}
-
-/// The former name of [`is_injected`].
-#[inline]
-#[deprecated(note = "renamed to `is_injected`")]
-pub fn planted(name: &str) -> bool {
-    is_injected(name)
 }

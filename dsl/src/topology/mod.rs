@@ -50,9 +50,10 @@ mod writer;
 
 use std::{collections::HashMap, sync::Arc};
 
-use crate::engine::{GraphOptions, GraphPart, ProcessError, ProcessorWrapper, TaskEnvironment, TaskGraph};
+use crate::engine::ProcessorWrapper;
 
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
+pub use crate::stream::TopologyBuilder;
 pub use analysis::own_updates::OwnUpdates;
 #[doc(hidden)]
 pub use analysis::{
@@ -91,8 +92,6 @@ pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
 pub use store::StoreDefinition;
 pub(crate) use store::{StoreBuilder, persistent_spec};
-// Re-exported for compatibility.
-pub use crate::stream::TopologyBuilder;
 pub(crate) use writer::TopologyWriter;
 
 use analysis::{Analysis, deadlines, time_flow};
@@ -401,14 +400,5 @@ impl Topology {
     #[doc(hidden)]
     pub fn is_rekeyed_output(&self, topic: &str) -> bool {
         self.inner.rekeyed_outputs.contains(topic)
-    }
-    /// Builds the operators of one task.
-    pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        self.instantiate(environment, GraphOptions::standalone(GraphPart::Task(subtopology)))
-    }
-    /// Builds the operators that the global thread uses to fill the [`global_stores`](Self::global_stores).
-    /// `TaskGraph::sources` lists their topics.
-    pub fn build_global(&self, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        self.instantiate(environment, GraphOptions::standalone(GraphPart::Global))
     }
 }

@@ -7,7 +7,7 @@
 use std::{error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
-    engine::{Collector, TaskEnvironment, TaskGraph},
+    engine::{Collector, GraphOptions, GraphPart, TaskEnvironment, TaskGraph},
     prelude::*,
     testing::Runner,
 };
@@ -53,7 +53,9 @@ pub(crate) fn first_task(topology: &Topology, collector: Rc<dyn Collector>, hand
         handlers: Arc::new(handlers),
         wall_clock_ms: 0,
     };
-    topology.build_task(0, environment).unwrap()
+    topology
+        .instantiate(environment, GraphOptions::standalone(GraphPart::Task(0)))
+        .unwrap()
 }
 
 /// Returns exception handlers that skip a record whose processing fails.

@@ -2,7 +2,7 @@
 //! fails, the dead letter must have the key, partition and timestamp of the result, not of the current input.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use millstream_dsl::{driver::TopologyTestDriver, engine::Topology, prelude::*};
+use millstream_dsl::{driver::TopologyTestDriver, prelude::*, topology::Topology};
 
 use crate::support::{topology, with_dead_letters};
 

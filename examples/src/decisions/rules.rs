@@ -19,7 +19,7 @@ pub fn decide(evidence: &Evidence, customer: Option<&Customer>) -> Decision {
         add_risk(
             90,
             format!(
-                "the device has paid {} times with a card of somebody else",
+                "the device has paid {} times with another person's card",
                 evidence.chargebacks
             ),
         );

@@ -1,7 +1,7 @@
 //! Reads state stores and formats their rows as JSON, for the `read` events of a test case and for the end of a run.
 use std::rc::Rc;
 
-use millstream_dsl::{driver::TopologyTestDriver, engine::Topology};
+use millstream_dsl::{driver::TopologyTestDriver, topology::Topology};
 use millstream_state::{
     KeyValueStore, SessionRow, SessionStore, StateError, StoreKind, TaskState, VersionedRow, WindowRow, WindowStore,
 };

@@ -3,7 +3,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use millstream_dsl::{
     driver::{DriverError, ProducedRef, TopologyTestDriver},
-    engine::{ProcessErrorKind, Topology},
+    engine::ProcessErrorKind,
+    topology::Topology,
 };
 use millstream_state::Headers;
 use serde_json::{Map, Value as Json, json};

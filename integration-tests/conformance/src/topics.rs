@@ -1,7 +1,10 @@
 //! Formats a topology's internal topics, co-partition groups and sub-topologies as JSON, for the result of a test case.
 use std::collections::BTreeSet;
 
-use millstream_dsl::engine::{InternalTopic, TopicRef, Topology};
+use millstream_dsl::{
+    engine::{InternalTopic, TopicRef},
+    topology::Topology,
+};
 use millstream_state::StoreKind;
 use serde_json::{Map, Value as Json, json};
 

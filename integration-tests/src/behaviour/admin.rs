@@ -73,7 +73,7 @@ pub fn a_producer_refreshes_a_partition_count(cluster: &dyn Cluster, names: &Tes
 /// The admin client lists a member's tasks. Heartbeat responses report which endpoint hosts which partitions.
 pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create_topics(cluster, &[(names.topic("in"), 2)])?;
-    let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin")?;
+    let mut groups = cluster.group_admin("behaviour")?;
     assert_eq!(with_retries("members", || groups.members(&names.group(), LIMIT))?, None);
     assert_eq!(groups.protocol(&names.group(), LIMIT)?, None);
     let mut standbys = |count: &str| {

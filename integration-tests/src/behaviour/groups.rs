@@ -138,7 +138,7 @@ pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) ->
 pub fn recreated_group_accepts_a_new_topology_and_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (group, topics) = (names.group(), [names.topic("t"), names.topic("u")]);
     create_topics(cluster, &topics.clone().map(|t| (t, 1)))?;
-    let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin client")?;
+    let mut groups = cluster.group_admin("behaviour")?;
     assert_eq!(groups.describe(&group, LIMIT)?, None);
     groups.delete(&group, LIMIT)?;
     let old = topology_reading(&topics[..1]);

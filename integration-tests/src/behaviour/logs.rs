@@ -1,7 +1,6 @@
 //! Tests the client methods that report offsets, topic IDs, leader epochs and rejected records.
 //!
-//! These trait methods have default implementations. A client that did not override one would still compile, and would
-//! silently disable the runtime check that depends on the method.
+//! A client that reported nothing here would silently disable the runtime check that depends on the method.
 use std::{sync::Arc, time::Instant};
 
 use millstream::cluster::{

@@ -131,7 +131,7 @@ pub fn stable_offset_fetch_ignores_open_transactions(cluster: &dyn Cluster, name
         partitions: vec![source.clone()],
         require_stable: true,
     };
-    let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin client")?;
+    let mut groups = cluster.group_admin("behaviour")?;
     for round in 1..=20 {
         member.beat()?;
         producer.begin_transaction()?;

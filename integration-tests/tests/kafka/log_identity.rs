@@ -45,7 +45,7 @@ impl TestEnv {
 
     fn change_offsets(&self, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
         let cluster = self.server.access().connect().unwrap();
-        let mut groups = cluster.group_admin("operator").unwrap().unwrap();
+        let mut groups = cluster.group_admin("operator").unwrap();
         let mut offsets = groups.committed("shop", TIMEOUT).unwrap();
         change(&mut offsets);
         groups.delete("shop", TIMEOUT).unwrap();

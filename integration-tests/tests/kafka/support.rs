@@ -9,12 +9,13 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
+use clap::Parser;
 use millstream::{
     Client,
     cluster::{Producer, ProducerRecord, Sent, Step, TopicHandle, Waker},
     prelude::*,
 };
-use millstream_cli::{Exit, Failure, Invocation, Terminal};
+use millstream_cli::{Arguments, Exit, Failure, Terminal};
 use millstream_integration_tests::kafka::{Access, KafkaServer, Observer, kafka_libs};
 use millstream_simulation::fold::PerKey;
 
@@ -91,8 +92,8 @@ pub(crate) fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Fail
     let mut words = vec!["millstream".to_owned()];
     words.extend(access.arguments());
     words.extend(arguments.iter().map(|argument| (*argument).to_owned()));
-    let (invocation, mut out) = (Invocation::try_parse_from(words).unwrap(), Vec::new());
-    let outcome = invocation.run(&mut Terminal::unattended(&mut out, invocation.json()));
+    let (parsed, mut out) = (Arguments::try_parse_from(words).unwrap(), Vec::new());
+    let outcome = parsed.run(&mut Terminal::unattended(&mut out, parsed.json));
     (outcome, String::from_utf8(out).unwrap())
 }
 

@@ -54,9 +54,7 @@ fn state_without_a_group_is_not_reused() {
     until("the record is counted", || written(&observer) == 1);
     runtime.block_on(running.close(CloseOptions::default())).unwrap();
     let cluster = server.access().connect().unwrap();
-    let mut groups = millstream::cluster::Cluster::group_admin(&cluster, "operator")
-        .unwrap()
-        .unwrap();
+    let mut groups = millstream::cluster::Cluster::group_admin(&cluster, "operator").unwrap();
     groups.delete("shop", TIMEOUT).unwrap();
     let refused = runtime.block_on(app(&server, dir.path()).start(counting(None)));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::OffsetsLost);

@@ -85,13 +85,6 @@ impl RegistryBuilder {
         self
     }
 
-    /// The former name of [`ca_certificates`](Self::ca_certificates).
-    #[must_use]
-    #[deprecated(note = "renamed to `ca_certificates`")]
-    pub fn authorities(self, pem: impl Into<Vec<u8>>) -> Self {
-        self.ca_certificates(pem)
-    }
-
     /// Sets the PEM-encoded client certificate chain and key for mutual TLS.
     #[must_use]
     pub fn certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
@@ -105,13 +98,6 @@ impl RegistryBuilder {
     pub fn retry_timeout(mut self, retry_timeout: Duration) -> Self {
         self.retry_timeout = retry_timeout;
         self
-    }
-
-    /// The former name of [`retry_timeout`](Self::retry_timeout).
-    #[must_use]
-    #[deprecated(note = "renamed to `retry_timeout`")]
-    pub fn patience(self, timeout: Duration) -> Self {
-        self.retry_timeout(timeout)
     }
 
     /// Sets the request timeout. Default: 10 s.

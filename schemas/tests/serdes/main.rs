@@ -9,6 +9,8 @@ mod connect_columns;
 mod connect_written;
 mod debezium_source;
 mod debezium_tables;
+#[path = "../../../tests/support/forwarding.rs"]
+mod forwarding;
 mod keys;
 mod protobuf_enum;
 mod protobuf_imports;

@@ -16,7 +16,10 @@ use crate::{
     cluster::{Admin, Isolation, Waker},
     config::StreamsConfig,
     connect::{ConnectError, ConnectErrorKind, SinkOptions, SourceOptions},
-    dsl::engine::{TopicRef, Topology, calls::Spawn},
+    dsl::{
+        engine::{TopicRef, calls::Spawn},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,

@@ -12,7 +12,7 @@ use crate::{
         CopartitionGroup, SubtopologyDescription, TopologyDescription,
         derivation::{inputs, members},
     },
-    dsl::engine::Topology,
+    dsl::topology::Topology,
 };
 
 /// Returns one topology description for each order to try, the most likely order first.

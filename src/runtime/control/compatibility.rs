@@ -18,7 +18,7 @@ use crate::{
     cluster::{
         ClusterError, ErrorClass, TaskId, TopicPartition, classic::JoinedMember, codes::STREAMS_INVALID_TOPOLOGY,
     },
-    dsl::engine::{TopicRef, Topology},
+    dsl::{engine::TopicRef, topology::Topology},
     error::{Error, ErrorKind},
     runtime::shared::patterns::Patterns,
     task::task_name,

@@ -130,8 +130,7 @@ type Plan = (Assignments, Vec<String>);
 pub(crate) struct GroupLeader {
     blueprint: Arc<Blueprint>,
     admin: Box<dyn Admin>,
-    /// `None` if the cluster cannot describe the members' assignments.
-    groups: Option<Box<dyn GroupAdmin>>,
+    groups: Box<dyn GroupAdmin>,
     compatibility: Compatibility,
     /// Source topics that serve as changelogs.
     source_changelogs: BTreeSet<Arc<str>>,
@@ -244,10 +243,10 @@ impl GroupLeader {
 
     /// Returns the current assignment of each member ID, or `None` if the cluster does not report them.
     fn fetch_assignments(&mut self) -> Result<Option<Vec<(String, Instructions)>>, ClusterError> {
-        let Some(groups) = &mut self.groups else {
-            return Ok(None);
-        };
-        let found = match groups.members(&self.blueprint.config.application_id, REQUEST_TIMEOUT) {
+        let found = match self
+            .groups
+            .members(&self.blueprint.config.application_id, REQUEST_TIMEOUT)
+        {
             Err(error) if error.code == crate::cluster::codes::UNSUPPORTED_VERSION => return Ok(None),
             found => found?,
         };
@@ -411,7 +410,7 @@ impl GroupLeader {
     /// Returns the group's committed offsets, if any table uses its source topic as its changelog. Such a table is
     /// restored only up to the committed offset. If that is unavailable, the caller uses the log end offset instead.
     fn committed_table_offsets(&mut self) -> BTreeMap<TopicPartition, i64> {
-        let groups = self.groups.as_mut().filter(|_| !self.source_changelogs.is_empty());
+        let groups = (!self.source_changelogs.is_empty()).then_some(&mut self.groups);
         let group_id = &self.blueprint.config.application_id;
         let committed = groups.and_then(|groups| groups.committed(group_id, OFFSET_FETCH_TIMEOUT).ok());
         committed

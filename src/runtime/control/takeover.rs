@@ -72,9 +72,8 @@ impl Takeover {
             return Ok(None);
         };
         let groups = b.cluster.group_admin(&format!("{client_id}-takeover"))?;
-        let unsupported = "instance_name needs a cluster client that can describe groups";
         Ok(Some(Self {
-            groups: groups.ok_or_else(|| Error::new(ErrorKind::Configuration, unsupported))?,
+            groups,
             group_id: b.config.application_id.clone(),
             name,
             own_prefix: member_prefix(&b.config, b.engine.process_id()),

@@ -17,7 +17,7 @@ use crate::{
     clock::Now,
     cluster::{Cluster, ConsumerConfig, ProducerConfig, Waker},
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     membership::{MemberConfig, Timing},
     runtime::{

@@ -6,9 +6,15 @@ use std::collections::BTreeMap;
 use super::updater::{OpenRequest, UpdaterParts};
 use crate::{
     cluster::{self, Admin, ErrorClass, TopicPartition},
-    dsl::engine::{OffsetReset, Subtopology, Topology},
+    dsl::{
+        engine::OffsetReset,
+        topology::{Subtopology, Topology},
+    },
     error::{Error, ErrorKind, Result},
-    runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, io::start_metadata},
+    runtime::{
+        REQUEST_TIMEOUT,
+        io::{retry::retry_if_transient, start_metadata},
+    },
     task::{CommittedInput, CommittedMetadata, order::HistoryPhase},
 };
 

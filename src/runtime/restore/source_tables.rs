@@ -10,7 +10,7 @@ use super::updater::{OpenedTask, UpdaterParts, restore_error};
 use crate::{
     cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::{StreamsConfig, TopologyChanges},
-    dsl::engine::{StoreDefinition, Subtopology, Topology},
+    dsl::topology::{StoreDefinition, Subtopology, Topology},
     error::Result,
     restore::{Changelog, Replay},
     runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::preparations::incomplete_source_error},

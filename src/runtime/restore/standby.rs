@@ -18,7 +18,10 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Isolation, TaskId, TopicPartition},
-    dsl::engine::{Subtopology, Topology, repeats},
+    dsl::{
+        engine::repeats,
+        topology::{Subtopology, Topology},
+    },
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{Progress, Purpose, RestoringTask},

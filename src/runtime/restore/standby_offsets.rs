@@ -9,7 +9,7 @@ use crate::{
         ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId,
         TopicPartition, Waker,
     },
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     log_throttle,
     runtime::shared::blueprint::Blueprint,
 };

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::{Cluster, Consumer, ConsumerConfig, TopologyDescription, Waker},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::CallRuntime},
+    dsl::{engine::calls::CallRuntime, topology::Topology},
     error::{Error, Result},
     hosting::{owners::PartitionOwners, views::Views},
     metrics::counters::Metrics,

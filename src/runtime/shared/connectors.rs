@@ -7,7 +7,10 @@ use std::sync::{
 
 use crate::{
     connect::{SinkOptions, SourceOptions},
-    dsl::engine::{Topology, calls::Spawn, mutants::is_injected},
+    dsl::{
+        engine::{calls::Spawn, mutants::is_injected},
+        topology::Topology,
+    },
     task::Task,
 };
 

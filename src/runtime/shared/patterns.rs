@@ -6,7 +6,10 @@ use regex_lite::Regex;
 
 use crate::{
     cluster::{SubtopologyDescription, TopologyDescription},
-    dsl::engine::{SourceIndex, TopicRef, Topology},
+    dsl::{
+        engine::{SourceIndex, TopicRef},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
 };
 

@@ -3,10 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::{
-    dsl::{
-        engine::{Subtopology, Topology},
-        topology::{KeyRoute, StoreKeys},
-    },
+    dsl::topology::{KeyRoute, StoreKeys, Subtopology, Topology},
     restore::keys::keyed_stores,
 };
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::{
-    dsl::engine::{Subtopology, TopicRef},
+    dsl::{engine::TopicRef, topology::Subtopology},
     task::Placement,
 };
 

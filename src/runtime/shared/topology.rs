@@ -5,7 +5,10 @@ use std::sync::Arc;
 use crate::{
     cluster::{CopartitionGroup, SubtopologyDescription, TopicInfo, TopologyDescription},
     config::StreamsConfig,
-    dsl::engine::{InternalTopic, Subtopology, TopicRef, Topology},
+    dsl::{
+        engine::{InternalTopic, TopicRef},
+        topology::{Subtopology, Topology},
+    },
 };
 
 /// Returns the description that a member sends when it joins.

@@ -145,7 +145,7 @@ fn create_topics(admin: &mut dyn Admin, topics: &[Topic]) -> AttemptResult<Vec<E
 
 fn configure_group(session: &mut Session<'_>, configs: &[(String, String)]) -> AttemptResult {
     let group = &session.config.application_id;
-    match session.groups()?.set_configs(group, configs, REQUEST_TIMEOUT) {
+    match session.groups.set_configs(group, configs, REQUEST_TIMEOUT) {
         Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
             tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
             Ok(())
@@ -161,7 +161,7 @@ fn configure_group(session: &mut Session<'_>, configs: &[(String, String)]) -> A
 fn delete_group(session: &mut Session<'_>, found: &GroupDescription) -> AttemptResult {
     let group = &session.config.application_id;
     require(
-        session.groups()?.describe(group, REQUEST_TIMEOUT)?.as_ref() == Some(found),
+        session.groups.describe(group, REQUEST_TIMEOUT)?.as_ref() == Some(found),
         group,
     )?;
     let offsets = session.committed(group)?;
@@ -169,10 +169,10 @@ fn delete_group(session: &mut Session<'_>, found: &GroupDescription) -> AttemptR
     // Another instance may have recreated the group and resumed processing in the meantime.
     require(session.committed(group)? == offsets, group)?;
     require(
-        session.groups()?.describe(group, REQUEST_TIMEOUT)?.as_ref() == Some(found),
+        session.groups.describe(group, REQUEST_TIMEOUT)?.as_ref() == Some(found),
         group,
     )?;
-    Ok(session.groups()?.delete(group, REQUEST_TIMEOUT)?)
+    Ok(session.groups.delete(group, REQUEST_TIMEOUT)?)
 }
 
 /// Commits the backed-up offsets that the group lacks, then deletes the backup.
@@ -183,7 +183,7 @@ fn restore_offsets(session: &mut Session<'_>) -> AttemptResult {
     commit(session, group, missing.values())?;
     let present = session.committed(group)?;
     require(missing.keys().all(|partition| present.contains_key(partition)), group)?;
-    Ok(session.groups()?.delete(&backup, REQUEST_TIMEOUT)?)
+    Ok(session.groups.delete(&backup, REQUEST_TIMEOUT)?)
 }
 
 fn commit_start_offset(session: &mut Session<'_>, topic: &str) -> AttemptResult {

@@ -11,7 +11,7 @@ use std::{
 use super::session::{Bounds, Offsets, partitions_of};
 use crate::{
     cluster::{GroupDescription, OffsetToCommit, TopicPartition},
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, Result},
     runtime::{io::manifests::StoredManifest, topics::SettingsByTopic},
     task::CommittedMetadata,
@@ -128,7 +128,7 @@ pub(super) struct Facts {
     /// The partition counts of those inputs and changelogs that exist.
     pub(super) counts: BTreeMap<String, i32>,
     /// Whether the application has a group that can be inspected.
-    pub(super) has_group_admin: bool,
+    pub(super) can_describe_group: bool,
     /// The streams group.
     pub(super) group: Option<GroupDescription>,
     pub(super) manifest: Option<StoredManifest>,

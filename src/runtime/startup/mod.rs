@@ -53,11 +53,9 @@ use crate::{
     cluster::{Admin, Cluster, GroupClient, NoopWaker},
     config::StreamsConfig,
     dsl::{
-        engine::{
-            Topology,
-            calls::{CallRuntime, Spawn},
-        },
+        engine::calls::{CallRuntime, Spawn},
         topology::{
+            Topology,
             changes::{manifest_of, omit_values},
             manifest::Exposure,
         },
@@ -333,7 +331,7 @@ impl Startup {
 /// sessions time out. Returns the client that sends the requests.
 fn remove_predecessor(session: &mut Session<'_>) -> Option<Box<dyn GroupClient>> {
     let (config, id) = (session.config, &session.config.application_id);
-    let (members, _) = find_members_by_name(session.groups().ok()?, id, config.group.instance_name.as_ref()?).ok()?;
+    let (members, _) = find_members_by_name(&mut *session.groups, id, config.group.instance_name.as_ref()?).ok()?;
     let mut client = session
         .cluster
         .group(&client_id(config), id, Arc::new(NoopWaker))

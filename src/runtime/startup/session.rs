@@ -64,7 +64,7 @@ pub(crate) struct Session<'a> {
     pub(super) cluster: &'a dyn Cluster,
     pub(super) admin: &'a mut dyn Admin,
     pub(super) config: &'a StreamsConfig,
-    groups: Option<Box<dyn GroupAdmin>>,
+    pub(super) groups: Box<dyn GroupAdmin>,
 }
 
 impl<'a> Session<'a> {
@@ -82,12 +82,6 @@ impl<'a> Session<'a> {
             config,
             groups,
         })
-    }
-
-    pub(super) fn groups(&mut self) -> Result<&mut (dyn GroupAdmin + 'static)> {
-        let message = "history_before and move_state_from need a cluster that implements Cluster::group_admin";
-        let groups = self.groups.as_deref_mut();
-        groups.ok_or_else(|| Error::new(ErrorKind::Configuration, message))
     }
 
     /// Repeats `attempt` until it succeeds, fails fatally, or has failed for `startup_timeout`.
@@ -137,7 +131,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn count_members(&mut self, group: &str) -> AttemptResult<usize> {
-        match self.groups()?.members(group, REQUEST_TIMEOUT) {
+        match self.groups.members(group, REQUEST_TIMEOUT) {
             Err(error) if error.code == UNSUPPORTED_VERSION && self.config.move_state_from.is_none() => Ok(0),
             group => Ok(group?.map_or(0, |group| group.members.len())),
         }
@@ -145,7 +139,7 @@ impl<'a> Session<'a> {
 
     /// Returns a group's stable offsets. Those of deleted topics are omitted, because they cannot be committed again.
     pub(super) fn committed(&mut self, group: &str) -> AttemptResult<Offsets> {
-        let mut offsets = by_partition(self.groups()?.committed(group, REQUEST_TIMEOUT)?);
+        let mut offsets = by_partition(self.groups.committed(group, REQUEST_TIMEOUT)?);
         let mut topics = Vec::from_iter(offsets.keys().map(|partition| partition.topic.to_string()));
         topics.dedup();
         let existing = self.partitions(&topics)?;
@@ -177,10 +171,8 @@ impl<'a> Session<'a> {
         if partitions.is_empty() {
             return Ok(found);
         }
-        if self.groups.is_some() {
-            found = self.backup_offsets()?;
-            found.retain(|partition, _| topics.iter().any(|topic| **topic == *partition.topic));
-        }
+        found = self.backup_offsets()?;
+        found.retain(|partition, _| topics.iter().any(|topic| **topic == *partition.topic));
         let group = &self.config.application_id;
         let mut client = self
             .cluster
@@ -262,7 +254,7 @@ pub(super) fn commit<'a>(
     offsets: impl IntoIterator<Item = &'a OffsetToCommit>,
 ) -> AttemptResult {
     for batch in Vec::from_iter(offsets.into_iter().cloned()).chunks(BATCH_OFFSETS) {
-        session.groups()?.commit(group, batch, REQUEST_TIMEOUT)?;
+        session.groups.commit(group, batch, REQUEST_TIMEOUT)?;
     }
     Ok(())
 }

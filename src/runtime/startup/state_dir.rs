@@ -3,7 +3,7 @@
 use crate::{
     cluster::Admin,
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     runtime::REQUEST_TIMEOUT,
     state::{StateEngine, StateError},

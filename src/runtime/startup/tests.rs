@@ -96,7 +96,7 @@ fn concurrently_written_rows_reject_only_a_different_topology_version() {
 fn offsets_that_exceed_one_commit_are_restored_from_the_backup() {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["in"], 600).unwrap();
-    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
     let offset = |n| OffsetToCommit::new(TopicPartition::new("in", n), 0, "x".repeat(4_000));
     let offsets = Vec::from_iter((0..600).map(offset));
     let mut back_up = |batch| groups.commit("shop-topology-change", batch, REQUEST_TIMEOUT);

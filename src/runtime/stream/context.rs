@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use crate::{
     cluster::{Throttling, Waker},
     config::StreamsConfig,
-    dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
+    dsl::{
+        engine::{CompleteUntil, calls::CallRuntime},
+        topology::Topology,
+    },
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{

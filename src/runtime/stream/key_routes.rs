@@ -6,10 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     cluster::{RecordBatch, TopicPartition},
-    dsl::{
-        engine::Topology,
-        topology::{KeyRoute, changes},
-    },
+    dsl::topology::{KeyRoute, Topology, changes},
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     runtime::shared::routes::{partition_key, routed_stores},

@@ -6,9 +6,9 @@ use crate::{
     cluster::{TopicInfo, TopologyDescription},
     config::StreamsConfig,
     dsl::{
-        engine::{InternalTopic, StoreDefinition, Topology},
+        engine::InternalTopic,
         topology::{
-            HistoryPlan,
+            HistoryPlan, StoreDefinition, Topology,
             manifest::{self, Danger, Exposure},
         },
     },

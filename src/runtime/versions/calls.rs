@@ -13,11 +13,12 @@ use super::{
 use crate::{
     dsl::{
         engine::{
-            Stamp, Topology,
+            Stamp,
             following::{RawCall, Repeat},
         },
         operators::{held_row, request_headers::has_result},
         prelude::Headers,
+        topology::Topology,
     },
     runtime::io::{retry::AttemptResult, scan::Ranges, writer::SourceRecord},
     task::order::version::Withheld,

@@ -294,9 +294,7 @@ impl<'a> Log<'a> {
     }
 
     pub(super) fn has_members(&self, group: &str) -> AttemptResult<bool> {
-        let groups = self.cluster.group_admin(&format!("{}-versions", self.client))?;
-        let mut groups =
-            groups.ok_or_else(|| rejection("a promotion needs a cluster that implements Cluster::group_admin"))?;
+        let mut groups = self.cluster.group_admin(&format!("{}-versions", self.client))?;
         Ok(groups
             .members(group, REQUEST_TIMEOUT)?
             .is_some_and(|group| !group.members.is_empty()))

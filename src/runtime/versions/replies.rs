@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     dsl::{
-        engine::Topology,
         operators::request_headers::{adopted_token, has_result, is_reply},
+        topology::Topology,
     },
     runtime::io::{retry::AttemptResult, scan::Ranges, writer::SourceRecord},
     task::order::unstamped,

@@ -16,7 +16,10 @@ use crate::testing::{
 };
 use crate::{
     cluster::{Isolation, TaskId, TopicPartition},
-    dsl::engine::{InternalTopic, StoreDefinition, Subtopology, Topology},
+    dsl::{
+        engine::InternalTopic,
+        topology::{StoreDefinition, Subtopology, Topology},
+    },
     state::{ChangelogRecord, MemoryDisk, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskDatabase},
     task::task_name,
 };

@@ -63,7 +63,7 @@ impl<C: Cluster> Cluster for Mistaken<C> {
         Ok(Box::new(BuggyAdmin(self.cluster.admin(client_id)?)))
     }
 
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
         self.cluster.group_admin(client_id)
     }
 }

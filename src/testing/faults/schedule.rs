@@ -42,7 +42,7 @@ pub(crate) fn kinds(faults: Faults) -> Vec<FaultKind> {
         (faults.disk_errors, FaultKind::DiskError, 2),
         (faults.kills, FaultKind::KillAll, 1),
         (faults.flushes, FaultKind::Flush, 3),
-        (faults.damage, FaultKind::Corrupt, 1),
+        (faults.corruption, FaultKind::Corrupt, 1),
         (faults.rollbacks, FaultKind::RollBack, 2),
         (faults.strangers, FaultKind::ForeignProducer, 1),
         (faults.compactions, FaultKind::Compact, 1),
@@ -125,7 +125,7 @@ pub(crate) fn inject_fault(
             instance.skew_ms = skew(&mut world.random);
         }
         FaultKind::Leap => {
-            world.record_fault(None, "everything stood still");
+            world.record_fault(None, "everything paused");
             return Consequence::Leap(world.random.log_uniform(SECOND, 30 * SECOND));
         }
         FaultKind::DiskError => {
@@ -142,7 +142,7 @@ pub(crate) fn inject_fault(
         FaultKind::Corrupt => {
             let random = &mut world.random;
             if instance.disk.corrupt_task(|tasks| random.next_below(tasks)) {
-                world.record_fault(Some(victim), "state damaged");
+                world.record_fault(Some(victim), "state corrupt");
             }
         }
         FaultKind::ForeignProducer => fence_producer(world, cluster),

@@ -186,9 +186,7 @@ impl Simulation<'_> {
         let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
         self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
             let id = &sim.plan.config.application_id;
-            let group = groups
-                .as_mut()
-                .and_then(|groups| groups.members(id, Duration::ZERO).ok()?);
+            let group = groups.members(id, Duration::ZERO).ok().flatten();
             let is_quiet = lock(&sim.world).next_message_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
             Ok(is_quiet && group.is_none_or(|group| group.members.is_empty()))
         })

@@ -6,7 +6,7 @@ use super::{Simulation, StepResult, micros};
 use crate::{
     Error,
     cluster::memory::MemoryCluster,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     queries::Local,
     testing::{
         instance::Instance,

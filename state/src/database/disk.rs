@@ -105,12 +105,6 @@ impl MemoryDisk {
         files.map(|files| files.corrupt = true).is_some()
     }
 
-    /// The former name of [`corrupt_task`](Self::corrupt_task).
-    #[deprecated(note = "renamed to `corrupt_task`")]
-    pub fn damage(&self, which: impl FnOnce(usize) -> usize) -> bool {
-        self.corrupt_task(which)
-    }
-
     /// Takes a snapshot of what would survive a process kill.
     pub fn copy(&self) -> DiskCopy {
         DiskCopy(self.lock().tasks.clone())
@@ -193,7 +187,7 @@ impl MemoryDisk {
 }
 
 fn corruption_error(task: &str) -> StateError {
-    StateError::Damaged {
+    StateError::Corrupt {
         path: task.into(),
         message: "injected: the files cannot be read".into(),
     }

@@ -17,7 +17,7 @@ const MISSING: &str = "No such file or directory";
 /// Classifies RocksDB's `message`. `is_io` is whether RocksDB reports it as an I/O error.
 pub(crate) fn classify_open_error(path: &Path, is_io: bool, message: &str) -> StateError {
     let path = path.to_owned();
-    let corrupt = StateError::Damaged {
+    let corrupt = StateError::Corrupt {
         path: path.clone(),
         message: message.to_owned(),
     };
@@ -58,7 +58,7 @@ mod tests {
             StateError::Locked { .. } => "locked",
             StateError::ReadOnly { .. } => "read-only",
             StateError::Io { .. } => "machine",
-            StateError::Damaged { .. } => "damaged",
+            StateError::Corrupt { .. } => "corrupt",
             _ => "other",
         }
     }
@@ -83,9 +83,9 @@ mod tests {
         ] {
             let missing =
                 format!("IO error: No such file or directory: While open a file for random read: {path}/1.sst: x");
-            assert_eq!(kind(path, true, &missing), "damaged", "{path}");
+            assert_eq!(kind(path, true, &missing), "corrupt", "{path}");
             let broken = format!("Corruption: {path}/MANIFEST-1");
-            assert_eq!(kind(path, false, &broken), "damaged", "{path}");
+            assert_eq!(kind(path, false, &broken), "corrupt", "{path}");
         }
     }
 

@@ -258,7 +258,7 @@ impl RocksDatabase {
     }
 
     fn corruption(&self, message: &str) -> StateError {
-        StateError::Damaged {
+        StateError::Corrupt {
             path: self.path.clone(),
             message: message.to_owned(),
         }

@@ -40,12 +40,6 @@ impl SessionStore {
 
     segmented_store_methods!();
 
-    /// Returns whether the rows are in memory only.
-    #[deprecated(note = "read `backend` of the store's `StoreSpec` instead")]
-    pub fn is_in_memory(&self) -> bool {
-        self.core.spec.backend == StoreBackend::InMemory
-    }
-
     /// Returns the sessions with `lo <= key <= hi` (`None` is unbounded), `end >= earliest_end` and
     /// `start <= latest_start`. A persistent store orders them by key, end and start within each segment, and an
     /// in-memory store by end, key and descending start.

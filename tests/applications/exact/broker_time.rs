@@ -7,12 +7,13 @@ use std::{
 
 use millstream::{
     cluster::{
-        Admin, Cluster, Consumer, ConsumerConfig, GroupClient, Isolation, Producer, ProducerConfig, Result, TopicInfo,
-        TopicPartition, Waker, memory::RequestKind,
+        Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Isolation, Producer,
+        ProducerConfig, Result, TopicInfo, TopicPartition, Waker, memory::RequestKind,
     },
     prelude::*,
 };
 
+use crate::support::forwarding::{AdminWrapper, Forwarding};
 use crate::support::{
     RawWriter, running_app, set_topic_config,
     site::{TestEnv, now_ms},
@@ -144,15 +145,27 @@ impl Cluster for OtherProduct<MemoryCluster> {
     }
     fn admin(&self, client: &str) -> Result<Box<dyn Admin>> {
         let (inner, id, unknown_setting) = (self.inner.admin(client)?, self.id, self.unknown_setting);
-        Ok(Box::new(OtherProduct {
+        Ok(Box::new(Forwarding(OtherProduct {
             inner,
             id,
             unknown_setting,
-        }))
+        })))
+    }
+    fn classic_member(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        self.inner.classic_member(client, group, waker)
+    }
+    fn group_admin(&self, client: &str) -> Result<Box<dyn GroupAdmin>> {
+        self.inner.group_admin(client)
     }
 }
 
-impl Admin for OtherProduct<Box<dyn Admin>> {
+impl AdminWrapper for OtherProduct<Box<dyn Admin>> {
+    fn inner(&self) -> &dyn Admin {
+        &*self.inner
+    }
+    fn inner_mut(&mut self) -> &mut dyn Admin {
+        &mut *self.inner
+    }
     fn cluster_id(&mut self, _: Duration) -> Result<Option<String>> {
         Ok(Some(self.id.to_owned()))
     }
@@ -161,24 +174,6 @@ impl Admin for OtherProduct<Box<dyn Admin>> {
         Ok(values
             .map(|value| value.filter(|_| name != self.unknown_setting))
             .collect())
-    }
-    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
-        self.inner.partition_counts(topics, timeout)
-    }
-    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
-        self.inner.create_topics(topics, timeout)
-    }
-    fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
-        self.inner.delete_topics(topics, timeout)
-    }
-    fn offsets(&mut self, of: &[TopicPartition], isolation: Isolation, timeout: Duration) -> Result<Vec<(i64, i64)>> {
-        self.inner.offsets(of, isolation, timeout)
-    }
-    fn offsets_since(&mut self, of: &[TopicPartition], ms: i64, timeout: Duration) -> Result<Vec<Option<i64>>> {
-        self.inner.offsets_since(of, ms, timeout)
-    }
-    fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
-        self.inner.delete_records(below, timeout)
     }
 }
 

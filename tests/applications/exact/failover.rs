@@ -29,7 +29,7 @@ async fn a_dead_instance_loses_its_tasks_and_its_open_transaction() {
         running_app(app, &cluster, totals())
     };
     let (survivor, victim) = tokio::join!(start("a", millis(30)), start("b", minutes(4)));
-    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
     assert_eq!(groups.protocol("totals", TIMEOUT).unwrap(), Some(GroupKind::Classic));
     until("the victim has tasks", || victim.metrics().tasks_restored > 0).await;
 

@@ -37,7 +37,7 @@ async fn count_to(cluster: &MemoryCluster, count: i64) {
 }
 
 fn protocol(cluster: &MemoryCluster) -> Option<GroupKind> {
-    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
     groups.protocol("counts", TIMEOUT).unwrap()
 }
 

@@ -273,7 +273,7 @@ impl Cluster for WithoutReports {
     fn admin(&self, client: &str) -> cluster::Result<Box<dyn Admin>> {
         self.0.admin(client)
     }
-    fn group_admin(&self, client: &str) -> cluster::Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client: &str) -> cluster::Result<Box<dyn GroupAdmin>> {
         self.0.group_admin(client)
     }
 }

@@ -6,14 +6,15 @@ use std::{
 };
 
 use millstream::cluster::{
-    Admin, Consumer, ConsumerConfig, Fetched, GroupClient, Producer, ProducerConfig, Result, StartOffset, TopicId,
-    TopicInfo, Waker,
+    Admin, ClassicMember, Consumer, ConsumerConfig, Fetched, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
+    StartOffset, TopicId, TopicInfo, Waker,
 };
 
 use super::{
     stores::{assert_state_after_reset, reset_leaving_stale_state},
     *,
 };
+use crate::support::forwarding::{AdminWrapper, ConsumerWrapper, Forwarding};
 
 /// Wraps a cluster or one of its clients, and hides topic IDs while `upgraded` is false.
 #[derive(Clone)]
@@ -30,11 +31,11 @@ impl WithoutTopicIds<MemoryCluster> {
         }
     }
 
-    fn wrap<T>(&self, inner: T) -> Box<WithoutTopicIds<T>> {
-        Box::new(WithoutTopicIds {
+    fn wrap<T>(&self, inner: T) -> Box<Forwarding<WithoutTopicIds<T>>> {
+        Box::new(Forwarding(WithoutTopicIds {
             inner,
             upgraded: self.upgraded.clone(),
-        })
+        }))
     }
 }
 
@@ -51,54 +52,36 @@ impl Cluster for WithoutTopicIds<MemoryCluster> {
     fn group(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
         self.inner.group(client, group, waker)
     }
+    fn classic_member(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        self.inner.classic_member(client, group, waker)
+    }
+    fn group_admin(&self, client: &str) -> Result<Box<dyn GroupAdmin>> {
+        self.inner.group_admin(client)
+    }
 }
 
-impl Consumer for WithoutTopicIds<Box<dyn Consumer>> {
+impl ConsumerWrapper for WithoutTopicIds<Box<dyn Consumer>> {
+    fn inner(&self) -> &dyn Consumer {
+        &*self.inner
+    }
+    fn inner_mut(&mut self) -> &mut dyn Consumer {
+        &mut *self.inner
+    }
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.inner.topic_id(partition).filter(|_| self.upgraded.load(SeqCst))
     }
-    fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
-        self.inner.assign(partition, start)
-    }
-    fn unassign(&mut self, partition: &TopicPartition) {
-        self.inner.unassign(partition);
-    }
-    fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
-        self.inner.seek(partition, offset)
-    }
-    fn fetch(&mut self, partition: &TopicPartition, max: usize) -> Result<Fetched> {
-        self.inner.fetch(partition, max)
-    }
-    fn serve(&mut self) -> Result<()> {
-        self.inner.serve()
-    }
-    fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        self.inner.bounds(partition)
-    }
 }
 
-impl Admin for WithoutTopicIds<Box<dyn Admin>> {
+impl AdminWrapper for WithoutTopicIds<Box<dyn Admin>> {
+    fn inner(&self) -> &dyn Admin {
+        &*self.inner
+    }
+    fn inner_mut(&mut self) -> &mut dyn Admin {
+        &mut *self.inner
+    }
     fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
         let ids = self.inner.topic_ids(topics, timeout)?.into_iter();
         Ok(ids.map(|id| id.filter(|_| self.upgraded.load(SeqCst))).collect())
-    }
-    fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
-        self.inner.partition_counts(topics, timeout)
-    }
-    fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
-        self.inner.create_topics(topics, timeout)
-    }
-    fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
-        self.inner.delete_topics(topics, timeout)
-    }
-    fn offsets(&mut self, of: &[TopicPartition], isolation: Isolation, timeout: Duration) -> Result<Vec<(i64, i64)>> {
-        self.inner.offsets(of, isolation, timeout)
-    }
-    fn offsets_since(&mut self, of: &[TopicPartition], ms: i64, timeout: Duration) -> Result<Vec<Option<i64>>> {
-        self.inner.offsets_since(of, ms, timeout)
-    }
-    fn delete_records(&mut self, below: &[(TopicPartition, i64)], timeout: Duration) -> Result<()> {
-        self.inner.delete_records(below, timeout)
     }
 }
 

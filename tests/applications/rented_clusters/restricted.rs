@@ -10,6 +10,8 @@ use millstream::{
     prelude::MemoryCluster,
 };
 
+use crate::support::forwarding::{AdminWrapper, Forwarding};
+
 #[derive(Clone, Copy)]
 pub(super) struct Rules {
     /// Whether the policy allows a setting with a value.
@@ -79,9 +81,9 @@ impl Cluster for Restricted {
         self.0.classic_member(client, group, waker)
     }
     fn admin(&self, client: &str) -> cluster::Result<Box<dyn Admin>> {
-        Ok(Box::new(RestrictedAdmin(self.0.admin(client)?, self.1)))
+        Ok(Box::new(Forwarding(RestrictedAdmin(self.0.admin(client)?, self.1))))
     }
-    fn group_admin(&self, client: &str) -> cluster::Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client: &str) -> cluster::Result<Box<dyn GroupAdmin>> {
         self.0.group_admin(client)
     }
     fn throttling(&self) -> Throttling {
@@ -89,23 +91,12 @@ impl Cluster for Restricted {
     }
 }
 
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&mut self, $($argument: $type,)* timeout: Duration) -> cluster::Result<$result> {
-            self.0.$name($($argument,)* timeout)
-        })*
-    };
-}
-
-impl Admin for RestrictedAdmin {
-    forward! {
-        cluster_id() -> Option<String>;
-        topics() -> Vec<String>;
-        topic_ids(topics: &[String]) -> Vec<Option<TopicId>>;
-        delete_topics(topics: &[String]) -> ();
-        offsets(partitions: &[TopicPartition], isolation: Isolation) -> Vec<(i64, i64)>;
-        offsets_since(partitions: &[TopicPartition], since_ms: i64) -> Vec<Option<i64>>;
-        delete_records(below: &[(TopicPartition, i64)]) -> ();
+impl AdminWrapper for RestrictedAdmin {
+    fn inner(&self) -> &dyn Admin {
+        &*self.0
+    }
+    fn inner_mut(&mut self) -> &mut dyn Admin {
+        &mut *self.0
     }
 
     fn unwritable_topics(&mut self, topics: &[String], _: Duration) -> cluster::Result<Vec<String>> {

@@ -143,7 +143,7 @@ impl Cluster for HookedCluster {
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
         self.0.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
         self.0.group_admin(client_id)
     }
 }

@@ -60,7 +60,7 @@ impl TestEnv {
         let mut admin = self.cluster.admin("test").unwrap();
         let partitions = admin.partitions(&self.cluster.topics(), self.time_left()).unwrap();
         let ends = admin.offsets(&partitions, Isolation::ReadUncommitted, self.time_left());
-        let mut groups = self.cluster.group_admin("test").unwrap().unwrap();
+        let mut groups = self.cluster.group_admin("test").unwrap();
         let group = groups.describe("shop", self.time_left()).unwrap();
         format!(
             "{:?}",

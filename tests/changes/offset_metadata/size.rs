@@ -167,7 +167,7 @@ async fn unknown_entries_are_committed_again() {
 #[test]
 fn in_process_cluster_enforces_the_offset_metadata_limit() {
     let env = TestEnv::new(&["in"], 1000);
-    let mut groups = env.cluster.group_admin("operator").unwrap().unwrap();
+    let mut groups = env.cluster.group_admin("operator").unwrap();
     let mut commit = |partitions: i32, bytes: usize| {
         let offset = |partition| OffsetToCommit::new(TopicPartition::new("in", partition), 0, "A".repeat(bytes));
         let offsets: Vec<_> = (0..partitions).map(offset).collect();

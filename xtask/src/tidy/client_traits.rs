@@ -1,6 +1,6 @@
 //! Checks that the shared behaviour tests of the Kafka clients (`SUITE`) call every method of the client traits.
 //!
-//! A new trait method needs a default body for compatibility, so the compiler does not report a client that lacks it.
+//! The compiler does not report a client that lacks a method with a default body, or whose method behaves differently.
 use super::Finding;
 use super::files::File;
 

@@ -1,7 +1,6 @@
 //! Keeps nonstandard terms out of the manual, comments, messages and identifiers.
 //!
-//! Text that must not change is exempt: identifiers in a released API, string literals that are names or test data,
-//! the messages in `RELEASED_TEXT`, and `CHANGELOG.md`, which lists former names.
+//! String literals that are names or test data are exempt, and so is `CHANGELOG.md`, which lists former names.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 

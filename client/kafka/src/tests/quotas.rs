@@ -77,7 +77,7 @@ fn an_unknown_group_has_no_offsets_unless_a_member_asks() {
     let mock = Mock::start(0);
     let cluster = mock.connect(&[0], &[]);
     (0..2).for_each(|_| mock.inject(ApiKey::OffsetFetch, Fault::Code(69)));
-    let mut groups = cluster.group_admin("c").unwrap().unwrap();
+    let mut groups = cluster.group_admin("c").unwrap();
     assert_eq!(groups.committed("g", LIMIT).unwrap(), []);
     let mut member = group(&cluster);
     member.send(GroupRequest::FetchOffsets {

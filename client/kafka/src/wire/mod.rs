@@ -31,18 +31,6 @@ impl WireClient {
         Ok(Self::from_shared(Shared::start(config)?))
     }
 
-    /// Like [`Self::new`], with a token provider for `sasl.mechanism=OAUTHBEARER`.
-    ///
-    /// # Errors
-    /// As for [`WireConfig::from_properties`] and [`Self::new`].
-    pub fn with_tokens(bootstrap: &str, properties: &[(String, String)], tokens: SaslTokens) -> Result<Self> {
-        Self::new(WireConfig::new(
-            bootstrap,
-            &Properties::read(properties)?,
-            Some(tokens),
-        )?)
-    }
-
     pub(crate) fn from_shared(shared: Arc<Shared>) -> Self {
         Self { shared }
     }

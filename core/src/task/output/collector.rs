@@ -20,7 +20,10 @@ use super::{
 };
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, Topology, repeats},
+    dsl::{
+        engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, repeats},
+        topology::Topology,
+    },
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
     task::format::journal::Withheld,
 };

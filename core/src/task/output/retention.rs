@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-use crate::{dsl::engine::StoreDefinition, state::StoreKind};
+use crate::{dsl::topology::StoreDefinition, state::StoreKind};
 
 const HOUR_MS: i64 = 3_600_000;
 

@@ -73,11 +73,6 @@ impl Task {
         Ok(Self::with_clocks(parts, log))
     }
 
-    #[deprecated(note = "use `open`, which also restores the clocks that are kept with the stores")]
-    pub fn new(parts: TaskParts) -> Self {
-        Self::with_clocks(parts, ClockLog::default())
-    }
-
     fn with_clocks(parts: TaskParts, clock_log: ClockLog) -> Self {
         let (id, graph, phase) = (parts.id, parts.graph, MovePhase::of_inputs(&parts.inputs));
         let mut inputs = Inputs::new(parts.inputs, &graph, parts.max_task_idle, parts.placement);

@@ -6,7 +6,7 @@ use super::Task;
 use crate::{
     clock::Now,
     cluster::{Consumer, TopicPartition},
-    dsl::engine::{Stamp, Topology},
+    dsl::{engine::Stamp, topology::Topology},
     error::{Error, ErrorKind, Result},
     task::{
         input::{
@@ -113,12 +113,8 @@ impl Task {
         (self.inputs.order()).is_some_and(|order| order.has_awaited_promise(&self.ops.graph, seen_ms))
     }
 
-    /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
-    pub fn send_markers(&mut self) -> Result<bool> {
-        self.send_promises(&MarkerTargets::new())
-    }
-
-    /// Like [`send_markers`](Self::send_markers), but only for `targets`. The caller reports [`promises`](Self::promises) to the others.
+    /// Sends a marker to `targets` for each promise that has risen, and returns whether any marker was sent. The caller
+    /// reports [`promises`](Self::promises) to the other partitions.
     pub fn send_promises(&mut self, targets: &MarkerTargets) -> Result<bool> {
         (self.inputs.order()).map_or(Ok(false), |order| order.send_promises(&mut self.ops, targets))
     }
@@ -153,7 +149,7 @@ impl Task {
         }
     }
 
-    /// Makes `send_markers` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if
+    /// Makes `send_promises` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if
     /// a user has reset its offsets.
     pub fn repeat_markers(&self) {
         if let Some(order) = self.inputs.order() {
@@ -164,12 +160,6 @@ impl Task {
     /// Returns the cause that has blocked the task's records the longest.
     pub fn describe_blocked(&self, now: Duration) -> Option<BlockedTask> {
         self.inputs.order()?.describe_blocked(&self.inputs, &self.ops, now)
-    }
-
-    /// The former name of [`describe_blocked`](Self::describe_blocked).
-    #[deprecated(note = "renamed to `describe_blocked`")]
-    pub fn holdup(&self, now: Duration) -> Option<BlockedTask> {
-        self.describe_blocked(now)
     }
 
     /// Applies an instruction, and returns whether it is new. The first call must follow [`start_history`](Self::start_history).

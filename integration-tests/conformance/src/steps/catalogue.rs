@@ -2,7 +2,7 @@
 //! the serdes are taken from the topology step (the DSL call in the test case) that creates the store.
 use std::collections::{HashMap, VecDeque};
 
-use millstream_dsl::engine::Topology;
+use millstream_dsl::topology::Topology;
 
 use crate::{arguments::Args, serdes::SerdeKind};
 

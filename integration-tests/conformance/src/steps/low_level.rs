@@ -19,7 +19,7 @@ use crate::{
     serdes::SerdeKind,
     value::{Dyn, FunctionFailed},
 };
-use millstream_dsl::engine::Topology;
+use millstream_dsl::topology::Topology;
 use serde_json::Value as Json;
 
 /// The processor that writes the records of a source topic to a global or read-only store.

@@ -3,9 +3,9 @@
 use std::{any::Any, collections::HashMap, sync::Arc};
 
 use millstream_dsl::{
-    engine::{Handlers, LogAndContinue, Topology},
+    engine::{Handlers, LogAndContinue},
     stream::{Named, StreamsBuilder},
-    topology::{BuildError, Optimizations, StoreFormat, TopologyConfig, UpgradeFrom, ViolationKind},
+    topology::{BuildError, Optimizations, StoreFormat, Topology, TopologyConfig, UpgradeFrom, ViolationKind},
 };
 use millstream_state::StoreBackend;
 use serde_json::{Value as Json, json};

@@ -43,7 +43,7 @@ impl<'s, 'a> Operator<'s, 'a> {
     pub(super) fn new(stage: &'s mut Stage<'a>, setup: Setup, versions: [Topology; 2], draw: SeedRng) -> Check<Self> {
         let cluster = stage.cluster().clone();
         Ok(Self {
-            groups: cluster.group_admin("operator")?.ok_or("no group admin")?,
+            groups: cluster.group_admin("operator")?,
             model: Model::new(&cluster, setup.partitions)?,
             queries: QueryChecker::new(setup.instances),
             stage,

@@ -61,7 +61,7 @@ fn response_to_a_timed_out_heartbeat_leaves_no_task_unassigned() {
         ..Faults::none()
     };
     let simulator = counting().instances(3).faults(faults);
-    assert_survives(&simulator, "answer to a heartbeat that nobody waited for", 10);
+    assert_survives(&simulator, "response to an abandoned heartbeat", 10);
     for seed in [3_042_133, 3_044_082, 3_061_553, 3_088_206] {
         assert_seed_passes(seed);
     }

@@ -60,7 +60,7 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
 
     // Commit as a non-member while the group is empty.
     member.leave();
-    let mut admin = kafka.group_admin("some-admin").unwrap().unwrap();
+    let mut admin = kafka.group_admin("some-admin").unwrap();
     assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset(7, "of two")]);
     admin.commit(&group, &[offset(9, "by hand")], TIMEOUT).unwrap();
     assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset(9, "by hand")]);

@@ -81,6 +81,6 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
 
     assert_eq!(read(kafka, &topic, Isolation::ReadCommitted), ["committed"]);
     assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted).len(), 3);
-    let mut admin = kafka.group_admin("some-admin").unwrap().unwrap();
+    let mut admin = kafka.group_admin("some-admin").unwrap();
     assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset]);
 }

@@ -26,7 +26,7 @@ async fn run(server: &KafkaServer, id: &str, first: Option<GroupProtocol>, expec
         None => tokio::join!(start(0, None), start(1, None)),
     };
     let apps = [apps.0.unwrap(), apps.1.unwrap()];
-    let mut groups = server.access().connect().unwrap().group_admin("test").unwrap().unwrap();
+    let mut groups = server.access().connect().unwrap().group_admin("test").unwrap();
     let group = groups.members(id, seconds(10)).unwrap().unwrap();
     assert_eq!((group.kind, group.members.len()), (expected, 2));
     assert!(groups.groups(seconds(10)).unwrap().contains(&id.to_owned()));

@@ -11,6 +11,8 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
+use crate::forwarding::{Forwarding, ProducerWrapper};
+
 /// Decides when the simulated crash happens. Each record and each commit uses up one unit of `remaining_requests`.
 #[derive(Default)]
 pub(super) struct CrashTrigger {
@@ -44,12 +46,12 @@ impl Cluster for CrashingCluster {
         self.0.consumer(config, waker)
     }
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
-        Ok(Box::new(CrashingProducer {
+        Ok(Box::new(Forwarding(CrashingProducer {
             inner: self.0.producer(config, waker)?,
             trigger: self.1.clone(),
             cluster: self.0.clone(),
             counts: None,
-        }))
+        })))
     }
     fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
         self.0.group(client_id, group_id, waker)
@@ -60,7 +62,7 @@ impl Cluster for CrashingCluster {
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
         self.0.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
         self.0.group_admin(client_id)
     }
 }
@@ -84,14 +86,17 @@ impl CrashingProducer {
     }
 }
 
-impl Producer for CrashingProducer {
+impl ProducerWrapper for CrashingProducer {
+    fn inner(&self) -> &dyn Producer {
+        &*self.inner
+    }
+    fn inner_mut(&mut self) -> &mut dyn Producer {
+        &mut *self.inner
+    }
     fn topic(&mut self, name: &str) -> Result<TopicHandle> {
         let handle = self.inner.topic(name)?;
         self.counts = self.counts.or((name == "keys-counts-changelog").then_some(handle));
         Ok(handle)
-    }
-    fn partition_count(&mut self, topic: TopicHandle) -> Result<i32> {
-        self.inner.partition_count(topic)
     }
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
         let is_staged = record.key.and_then(millstream::state::unstaged).is_some();
@@ -112,12 +117,6 @@ impl Producer for CrashingProducer {
         }
         self.trigger.spend(0).and_then(|()| self.inner.serve())
     }
-    fn poll_init_transactions(&mut self) -> Result<Step<()>> {
-        self.inner.poll_init_transactions()
-    }
-    fn begin_transaction(&mut self) -> Result<()> {
-        self.inner.begin_transaction()
-    }
     fn poll_flush(&mut self) -> Result<Step<()>> {
         self.trigger.spend(0).and_then(|()| self.inner.poll_flush())
     }
@@ -127,11 +126,5 @@ impl Producer for CrashingProducer {
         // A crash here leaves the local state behind the commit.
         self.trigger.spend(i64::from(matches!(step, Step::Done(()))))?;
         Ok(step)
-    }
-    fn poll_abort(&mut self) -> Result<Step<()>> {
-        self.inner.poll_abort()
-    }
-    fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
-        self.inner.take_acknowledged(f);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::{
     clock::Now,
     cluster::{self, Admin, Isolation, TopicPartition},
-    dsl::engine::{CompleteUntil, Topology},
+    dsl::{engine::CompleteUntil, topology::Topology},
     log_throttle,
 };
 

@@ -8,7 +8,7 @@ use std::{
 use super::REQUEST_TIMEOUT;
 use crate::{
     cluster::{self, Admin, TaskId, TopicPartition},
-    dsl::engine::{TopicRef, Topology},
+    dsl::{engine::TopicRef, topology::Topology},
 };
 
 /// The source and repartition topics, by full name.

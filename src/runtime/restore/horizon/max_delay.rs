@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::REQUEST_TIMEOUT;
 use crate::{
     cluster::{self, Admin},
-    dsl::{engine::Topology, topology::EventTime},
+    dsl::topology::{EventTime, Topology},
     runtime::{io::retry::is_transient, shared::topology::external_names},
 };
 

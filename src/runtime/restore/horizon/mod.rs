@@ -37,8 +37,8 @@ use crate::{
         self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker,
     },
     dsl::{
-        engine::{TopicRef, Topology, mutants::is_injected, repeats},
-        topology::manifest::progress_topic,
+        engine::{TopicRef, mutants::is_injected, repeats},
+        topology::{Topology, manifest::progress_topic},
     },
     error::{Error, ErrorKind, Result},
     log_throttle,

@@ -19,7 +19,10 @@ use crate::{
     cluster::{
         Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
     },
-    dsl::engine::{Subtopology, TopicRef, Topology},
+    dsl::{
+        engine::TopicRef,
+        topology::{Subtopology, Topology},
+    },
     error::{Error, ErrorKind, Result},
     restore::Changelog,
     runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::topology::backup_group},
@@ -95,9 +98,8 @@ fn check_backup(parts: &UpdaterParts, inputs: &[CommittedInput], lookups: &mut L
     if missing.peek().is_none() || parts.config.group.is_classic() {
         return Ok(());
     }
-    if lookups.backup.is_none()
-        && let Some(mut groups) = parts.cluster.group_admin(&parts.application_id)?
-    {
+    if lookups.backup.is_none() {
+        let mut groups = parts.cluster.group_admin(&parts.application_id)?;
         lookups.backup = Some(match groups.committed(&backup_group(&parts.config), REQUEST_TIMEOUT) {
             Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),
             offsets => offsets.map_err(retry_if_transient),

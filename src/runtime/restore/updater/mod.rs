@@ -32,7 +32,10 @@ use crate::{
     clock::Now,
     cluster::{Admin, Cluster, Consumer, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
     config::StreamsConfig,
-    dsl::engine::{ExpiredResults, Subtopology, Topology, repeats},
+    dsl::{
+        engine::{ExpiredResults, repeats},
+        topology::{Subtopology, Topology},
+    },
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::counters::{Metrics, add},

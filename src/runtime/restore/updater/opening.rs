@@ -9,7 +9,10 @@ use super::{
 use crate::{
     clock::{Now, before},
     cluster::{Isolation, TopicPartition},
-    dsl::engine::{ExpiredResults, OffsetReset, SourceIndex, Subtopology, TopicRef},
+    dsl::{
+        engine::{ExpiredResults, OffsetReset, SourceIndex, TopicRef},
+        topology::Subtopology,
+    },
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
     restore::{Changelog, Purpose},

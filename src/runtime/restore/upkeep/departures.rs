@@ -40,7 +40,8 @@ impl Departures {
             return Ok(None);
         }
         let client_id = format!("{client_id}-failover");
-        Ok(b.cluster.group_admin(&client_id)?.map(|groups| Self {
+        let groups = b.cluster.group_admin(&client_id)?;
+        Ok(Some(Self {
             blueprint: b.clone(),
             client_id,
             waker,

@@ -15,7 +15,7 @@ use crate::{
         Admin, ClusterError, TopicPartition,
         codes::{OFFSET_OUT_OF_RANGE, UNSUPPORTED_VERSION},
     },
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     runtime::{
         Next,
         io::retry::{AUTHORIZATION_ERRORS, is_transient},
@@ -150,7 +150,7 @@ impl Purge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{ErrorClass, Isolation, Result, TopicInfo};
+    use crate::cluster::{ErrorClass, Isolation, Result, TopicId, TopicInfo};
 
     fn at(topic: &str) -> TopicPartition {
         TopicPartition::new(topic, 0)
@@ -165,6 +165,21 @@ mod tests {
             Err(ClusterError::new(ErrorClass::Fatal, self.0, "deleting records"))
         }
         fn partition_counts(&mut self, _: &[String], _: Duration) -> Result<Vec<(String, i32)>> {
+            unreachable!()
+        }
+        fn cluster_id(&mut self, _: Duration) -> Result<Option<String>> {
+            unreachable!()
+        }
+        fn topics(&mut self, _: Duration) -> Result<Vec<String>> {
+            unreachable!()
+        }
+        fn topic_ids(&mut self, _: &[String], _: Duration) -> Result<Vec<Option<TopicId>>> {
+            unreachable!()
+        }
+        fn topic_setting(&mut self, _: &[String], _: &str, _: Duration) -> Result<Vec<Option<String>>> {
+            unreachable!()
+        }
+        fn set_topic_configs(&mut self, _: &str, _: &[(String, String)], _: Duration) -> Result<()> {
             unreachable!()
         }
         fn create_topics(&mut self, _: &[TopicInfo], _: Duration) -> Result<()> {

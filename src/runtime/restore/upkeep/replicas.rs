@@ -1,7 +1,7 @@
 //! Warns if the loss of one broker would lose state.
 
 use super::REQUEST_TIMEOUT;
-use crate::{cluster::Admin, dsl::engine::Topology};
+use crate::{cluster::Admin, dsl::topology::Topology};
 
 /// A one-time check for changelogs with a single replica.
 pub(super) struct ReplicationCheck {

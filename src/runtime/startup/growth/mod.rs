@@ -18,7 +18,10 @@ use plan::Plan;
 
 use super::session::{Session, poll_to_completion};
 use crate::{
-    dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
+    dsl::{
+        operators::request_headers::METADATA_MAX_AGE,
+        topology::{Topology, growth::Obstacle},
+    },
     error::{Error, ErrorKind, Result},
     runtime::{
         connect::ConnectorSetup,

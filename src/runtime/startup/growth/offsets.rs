@@ -9,9 +9,9 @@ use super::{
 use crate::{
     cluster::{Isolation, OffsetToCommit, TopicPartition},
     dsl::{
-        engine::{Subtopology, TopicRef},
+        engine::TopicRef,
         topology::{
-            changes,
+            Subtopology, changes,
             growth::{Growth, Obstacle},
         },
     },

@@ -10,10 +10,10 @@ use crate::{
     },
     config::TopologyChanges,
     dsl::{
-        engine::{Subtopology, TopicRef},
+        engine::TopicRef,
         fnv::hash64,
         topology::{
-            changes,
+            Subtopology, changes,
             growth::Growth,
             manifest::{Exposure, compare},
         },

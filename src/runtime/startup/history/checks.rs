@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,

@@ -5,8 +5,8 @@ use std::{ops::RangeInclusive, sync::Arc};
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
-        engine::{TopicRef, Topology},
-        topology::changes::event_times,
+        engine::TopicRef,
+        topology::{Topology, changes::event_times},
     },
     error::{Error, ErrorKind},
     runtime::{

@@ -16,7 +16,7 @@ use crate::{
     clock::Now,
     cluster::{Cluster, Isolation, NoopWaker},
     config::StreamsConfig,
-    dsl::{engine::Topology, topology::HistoryPlan},
+    dsl::topology::{HistoryPlan, Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
         io::{

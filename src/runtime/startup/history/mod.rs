@@ -16,7 +16,7 @@ use loader::Loader;
 use crate::{
     cluster::{Cluster, Isolation},
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     runtime::{
         io::{

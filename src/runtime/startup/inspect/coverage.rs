@@ -6,8 +6,8 @@ use std::{collections::BTreeSet, ops::Range};
 use crate::{
     cluster::{Isolation, OffsetToCommit, TopicPartition},
     dsl::{
-        engine::{OffsetReset, TopicRef, Topology},
-        topology::{changes, manifest::Manifest},
+        engine::{OffsetReset, TopicRef},
+        topology::{Topology, changes, manifest::Manifest},
     },
     runtime::{
         REQUEST_TIMEOUT,

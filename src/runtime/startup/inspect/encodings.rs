@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, ops::Range};
 use super::survey::SAMPLE_RECORDS;
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::{
-        engine::{StoreDefinition, Topology},
-        topology::changes::{store_keys, unconvertible_keys},
+    dsl::topology::{
+        StoreDefinition, Topology,
+        changes::{store_keys, unconvertible_keys},
     },
     error::{Error, ErrorKind},
     restore::PlacementScan,

@@ -5,7 +5,7 @@
 
 use super::survey::PlacementSurvey;
 use crate::{
-    dsl::{engine::Subtopology, topology::changes},
+    dsl::topology::{Subtopology, changes},
     error::{Error, ErrorKind},
     runtime::{
         io::retry::AttemptResult,

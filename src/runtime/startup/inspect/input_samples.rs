@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
-        engine::{OffsetReset, Topology, partition_of_hash},
-        topology::PlacedInput,
+        engine::{OffsetReset, partition_of_hash},
+        topology::{PlacedInput, Topology},
     },
     error::Result,
     runtime::{

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     cluster::{Isolation, codes::UNSUPPORTED_VERSION, derivation::all_inputs},
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::Result,
     runtime::{
         REQUEST_TIMEOUT, hash,
@@ -159,7 +159,7 @@ impl<'a> Inspector<'a> {
 /// Reads what every plan needs.
 fn basic_facts(session: &mut Session<'_>, topology: &Topology) -> AttemptResult<Facts> {
     let (config, mut facts) = (session.config, Facts::default());
-    if topology.subtopologies().is_empty() || session.groups().is_err() {
+    if topology.subtopologies().is_empty() {
         return Ok(facts);
     }
     let description = describe(topology, config);
@@ -169,7 +169,7 @@ fn basic_facts(session: &mut Session<'_>, topology: &Topology) -> AttemptResult<
     facts
         .counts
         .extend(session.admin.partition_counts(&topics, REQUEST_TIMEOUT)?);
-    (facts.has_group_admin, facts.group) = match session.groups()?.describe(&config.application_id, REQUEST_TIMEOUT) {
+    (facts.can_describe_group, facts.group) = match session.groups.describe(&config.application_id, REQUEST_TIMEOUT) {
         // A member of a streams group will fail to join with the same error, and explain it better.
         Err(error) if error.code == UNSUPPORTED_VERSION => (config.group.is_classic(), None),
         found => (true, found?),

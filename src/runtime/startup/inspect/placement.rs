@@ -3,7 +3,7 @@
 use super::{input_partitioning, survey::PlacementSurvey};
 use crate::{
     cluster::TaskId,
-    dsl::engine::{Subtopology, Topology},
+    dsl::topology::{Subtopology, Topology},
     error::{ErrorKind, Result},
     restore::keys::check_placement,
     runtime::{

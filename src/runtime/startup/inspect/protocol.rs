@@ -80,9 +80,7 @@ const UNKNOWN: ProtocolChoice = ProtocolChoice {
 fn look_up(cluster: &dyn Cluster, config: &StreamsConfig) -> cluster::Result<ProtocolChoice> {
     let group = &config.application_id;
     // Use a new connection, because a broker reports its features only when a connection opens.
-    let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
-        return Ok(UNKNOWN);
-    };
+    let mut groups = cluster.group_admin(&format!("{group}-start"))?;
     let (protocol, reason) = match groups.protocol(group, REQUEST_TIMEOUT)? {
         Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
         Some(_) => (GroupProtocol::Classic, "the existing group uses it"),

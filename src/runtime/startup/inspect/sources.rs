@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{
     cluster::Admin,
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     runtime::{REQUEST_TIMEOUT, io::retry::is_transient, shared::topology::external_names, startup::steps::Timer},
 };

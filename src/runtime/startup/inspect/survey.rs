@@ -12,8 +12,8 @@ use std::{
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
-        engine::{Subtopology, TopicRef, Topology, murmur2},
-        topology::{KeyRoute, StoreKeys, changes},
+        engine::{TopicRef, murmur2},
+        topology::{KeyRoute, StoreKeys, Subtopology, Topology, changes},
     },
     restore::{Finding, PlacementScan},
     runtime::{

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     clock::millis,
     cluster::{self, Admin, Isolation},
-    dsl::engine::{Topology, repeats},
+    dsl::{engine::repeats, topology::Topology},
     runtime::REQUEST_TIMEOUT,
 };
 

@@ -11,9 +11,9 @@ use std::{
 
 use super::{Context, Plan, review::Review};
 use crate::{
-    dsl::{
-        engine::Subtopology,
-        topology::changes::{BackfillPlan, CommittedTask, predict_backfill},
+    dsl::topology::{
+        Subtopology,
+        changes::{BackfillPlan, CommittedTask, predict_backfill},
     },
     runtime::{
         restore::source_tables::is_restored,

@@ -10,7 +10,10 @@
 use super::{Action, CHANGES_DISABLED, Context, Plan, changed, format_list, review::Review, risks::holds_results};
 use crate::{
     config::TopologyChanges,
-    dsl::engine::{OffsetReset, TopicRef, Topology},
+    dsl::{
+        engine::{OffsetReset, TopicRef},
+        topology::Topology,
+    },
     error::{Error, ErrorKind},
     membership::changes::{Changes, changes, forget_derived},
     runtime::{

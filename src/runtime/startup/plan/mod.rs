@@ -30,12 +30,10 @@ use super::{
 use crate::{
     cluster::{TopologyDescription, derivation::declare_existing},
     config::StreamsConfig,
-    dsl::{
-        engine::Topology,
-        topology::{
-            changes::feature_sources,
-            manifest::{Exposure, Manifest},
-        },
+    dsl::topology::{
+        Topology,
+        changes::feature_sources,
+        manifest::{Exposure, Manifest},
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -148,7 +146,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     let histories = cx.facts.histories.as_ref().ok_or(Unknown::Histories)?;
     plan.topology = placement.topology.clone();
     producers::check(cx, &mut plan)?;
-    let review = cx.facts.has_group_admin.then(|| Review::new(cx)).transpose()?;
+    let review = cx.facts.can_describe_group.then(|| Review::new(cx)).transpose()?;
     let repair = topics::check(cx, review.as_ref(), &mut plan)?;
     if let Some(review) = review {
         review.judge(&mut plan)?;

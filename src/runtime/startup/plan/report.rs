@@ -13,7 +13,7 @@ use super::{
     plan,
 };
 use crate::{
-    dsl::engine::StoreDefinition,
+    dsl::topology::StoreDefinition,
     error::{Error, ErrorKind, Result},
     runtime::{
         startup::facts::Known,
@@ -102,7 +102,7 @@ impl DeploymentPlan {
             let error = super::changed("the running version has other internal topics");
             plan.wait.get_or_insert((error, cx.config.startup_timeout));
         }
-        if !cx.facts.has_group_admin && !cx.topology.subtopologies().is_empty() {
+        if !cx.facts.can_describe_group && !cx.topology.subtopologies().is_empty() {
             let message = "the cluster cannot describe the application's group, so no change can be checked";
             plan.rejections.push(Error::new(ErrorKind::UnsupportedBroker, message));
         }

@@ -15,7 +15,7 @@ use topics::{describe, kept_rows, own_topics, tombstone_journals};
 use super::session::Session;
 use crate::{
     clock::millis,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind},
     runtime::{
         connect::ConnectorSetup,

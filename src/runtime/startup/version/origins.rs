@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use super::topics::{journal, setting};
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::{
-        engine::Topology,
-        topology::manifest::{Exposure, Manifest},
+    dsl::topology::{
+        Topology,
+        manifest::{Exposure, Manifest},
     },
     error::{Error, ErrorKind},
     runtime::{

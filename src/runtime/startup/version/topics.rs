@@ -8,7 +8,7 @@ use std::{
 use crate::{
     cluster::Isolation,
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,

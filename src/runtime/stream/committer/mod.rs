@@ -91,8 +91,8 @@ impl Committer {
             exactly_once,
             backoff: BACKOFF,
             // By then the coordinator has aborted an unfinished transaction, so fencing it loses nothing.
-            patience: cx.config.transaction_timeout + COMMIT_TIMEOUT_MARGIN,
-            endurance: TASK_TIMEOUT,
+            commit_timeout: cx.config.transaction_timeout + COMMIT_TIMEOUT_MARGIN,
+            task_timeout: TASK_TIMEOUT,
         });
         if exactly_once {
             commit.start_init();

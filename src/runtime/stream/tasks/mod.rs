@@ -28,7 +28,7 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Consumer, GroupClient, TaskId, TaskLists},
-    dsl::engine::{Subtopology, repeats},
+    dsl::{engine::repeats, topology::Subtopology},
     failpoint::fail_point,
     metrics::thread::MetricsRecorder,
     runtime::{

@@ -15,8 +15,8 @@ use crate::{
         codes::UNSTABLE_OFFSET_COMMIT,
     },
     dsl::{
-        engine::{GraphOptions, GraphPart, ProcessError, Subtopology, TaskEnvironment, TopicRef},
-        topology::changes::limit_completeness,
+        engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
+        topology::{Subtopology, changes::limit_completeness},
     },
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},

@@ -161,7 +161,7 @@ impl ServerSignature {
         let signature = fields.get("v").and_then(|text| BASE64.decode(text).ok());
         match signature {
             Some(signature) if signature == self.0 => Ok(()),
-            _ => Err("no proof that it knows the password itself: it may be somebody else's server".into()),
+            _ => Err("no proof that it knows the password itself: it may be another server".into()),
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
             expected
                 .check(b"v=AAAA")
                 .expect_err("no proof")
-                .contains("somebody else's")
+                .contains("another server")
         );
         assert!(
             expected

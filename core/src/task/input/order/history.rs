@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::{HistoryPhase, InputOrder, TaskOrder};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     task::{
         input::{Input, TaskLogs, partition::Feed},
         operators::Operators,

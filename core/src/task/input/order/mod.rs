@@ -46,9 +46,6 @@ pub use crate::task::{
     output::Stamper,
 };
 
-/// The former name of [`BlockedTask`].
-#[deprecated(note = "renamed to `BlockedTask`")]
-pub type Holdup = BlockedTask;
 use {
     lane::{Lane, LaneOutlook},
     merge::Merge,
@@ -58,7 +55,10 @@ use super::{Input, Inputs, TaskLogs};
 use crate::{
     clock::millis,
     cluster::TopicPartition,
-    dsl::engine::{Stamp, TaskGraph, TopicRef, Topology},
+    dsl::{
+        engine::{Stamp, TaskGraph, TopicRef},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
     task::{
         format::{checkpoint::Checkpoint, stamp},

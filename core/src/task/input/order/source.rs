@@ -12,7 +12,10 @@ use super::{
 };
 use crate::{
     clock::millis,
-    dsl::engine::{TaskGraph, TopicRef, Topology, mutants::is_injected},
+    dsl::{
+        engine::{TaskGraph, TopicRef, mutants::is_injected},
+        topology::Topology,
+    },
     task::input::Input,
 };
 

@@ -8,7 +8,7 @@ use std::{
 
 use clap::Parser;
 use millstream::prelude::*;
-use millstream_cli::{Arguments, Exit, Terminal, run_arguments};
+use millstream_cli::{Arguments, Exit, Terminal};
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, ServerConfig, free_ports};
 use millstream_test_broker::Listener;
 use tempfile::TempDir;
@@ -165,7 +165,7 @@ impl Broker {
         let arguments = Arguments::parse_from(["millstream", "--properties", settings.to_str().unwrap(), "lag", &id]);
         let mut out = Vec::new();
         assert_eq!(
-            run_arguments(&arguments, &mut Terminal::unattended(&mut out, false)),
+            arguments.run(&mut Terminal::unattended(&mut out, false)),
             Ok(Exit::Done)
         );
         assert!(String::from_utf8(out).unwrap().contains(&input));

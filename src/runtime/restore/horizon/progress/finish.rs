@@ -19,8 +19,8 @@ use crate::{
     cluster::{Admin, Cluster, ClusterError, ErrorClass, Isolation, ProducerConfig, Result, Step},
     config::StreamsConfig,
     dsl::{
-        engine::{TopicRef, Topology},
-        topology::OutputPlan,
+        engine::TopicRef,
+        topology::{OutputPlan, Topology},
     },
     runtime::{
         io::wake::{Park, ThreadWaker},

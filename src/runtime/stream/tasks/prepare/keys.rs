@@ -7,7 +7,7 @@
 use super::{Preparation, Step, TaskManager};
 use crate::{
     clock::Now,
-    dsl::engine::Subtopology,
+    dsl::topology::Subtopology,
     error::Result,
     restore::keys::{KeyMigration, keyed_stores},
     state::CommittedView,
