@@ -1,5 +1,5 @@
 //! An application of 30 operators and eight JSON types. `cargo xtask bench build` measures how long it takes to compile.
-//! It is also built against released commits, so it must keep to the API of 06cfba37.
+//! It is also built against released commits, so it must keep to the API of 8dcc7d3c.
 use millstream::prelude::*;
 use serde::{Deserialize, Serialize};
 

@@ -107,16 +107,9 @@ impl Promote {
             return Ok(());
         }
         let outcome = internal::run(&promotion, cluster).map_err(failure)?;
-        let Some(mut outcome) = outcome else {
+        let Some(outcome) = outcome else {
             return terminal.print(|| format!("{id} is live already\n"), || json!({"live": id}));
         };
-        if outcome.findings.is_empty() {
-            // A follower that runs an earlier release reports none.
-            let planned = switch.plan.iter().flat_map(|plan| plan.findings.clone());
-            outcome
-                .findings
-                .extend(planned.filter(|found| found.verdict == Verdict::Unchecked));
-        }
         let in_doubt = outcome.in_doubt().map(|range| [*range.start(), *range.end()]);
         let caveats = Vec::from_iter(outcome.findings.iter().map(ToString::to_string));
         terminal.print(

@@ -143,7 +143,7 @@ impl World {
         };
         limits.marker_partitions = *self.marker_partitions.get_or_insert(drawn);
         limits.bytes_ahead = random.log_uniform(256, 65_536) as usize;
-        // The others behave like an earlier release.
+        // The others behave as if they lacked the ACLs for the progress topic.
         limits.uses_progress_topic = random.chance(900);
     }
 

@@ -8,7 +8,6 @@ use millstream::{
     cluster::{
         Admin, Cluster, ClusterError, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
         classic::{ClassicMember, ClassicRequest, ClassicResponse},
-        memory::RequestKind,
     },
     prelude::*,
 };
@@ -60,7 +59,7 @@ fn topology(version: Version) -> Topology {
 struct Shop {
     cluster: MemoryCluster,
     rounds: i64,
-    dirs: [TempDir; 3],
+    dirs: [TempDir; 2],
 }
 
 impl Shop {
@@ -77,7 +76,7 @@ impl Shop {
         Self {
             cluster: support::cluster_with(&topics, 4),
             rounds: 0,
-            dirs: [(); 3].map(|()| tempdir().unwrap()),
+            dirs: [(); 2].map(|()| tempdir().unwrap()),
         }
     }
 
@@ -89,8 +88,8 @@ impl Shop {
         self.app(dir).start_on(self.cluster.clone(), topology(version)).await
     }
 
-    async fn start_earlier_release(&self, dir: usize, version: Version) -> KafkaStreams {
-        let cluster = EarlierRelease(self.cluster.clone());
+    async fn start_without_fingerprint(&self, dir: usize, version: Version) -> KafkaStreams {
+        let cluster = WithoutFingerprint(self.cluster.clone());
         self.app(dir).start_on(cluster, topology(version)).await.unwrap()
     }
 
@@ -187,9 +186,9 @@ async fn an_incompatible_version_that_replaces_the_leader_is_rejected() {
 }
 
 #[tokio::test]
-async fn the_assignment_of_an_earlier_release_is_checked() {
+async fn the_assignment_of_a_leader_without_a_fingerprint_is_checked() {
     let mut shop = Shop::new();
-    let old = shop.start_earlier_release(0, Version::First).await;
+    let old = shop.start_without_fingerprint(0, Version::First).await;
     shop.write_and_verify(&old).await;
     for version in [Version::Reordered, Version::AddedStore] {
         assert_rejected(shop.start(1, version).await, version).await;
@@ -197,47 +196,10 @@ async fn the_assignment_of_an_earlier_release_is_checked() {
     }
 }
 
-#[tokio::test]
-async fn an_earlier_release_with_unknown_task_numbers_gets_no_task() {
-    let mut shop = Shop::new();
-    let new = shop.start(0, Version::First).await.unwrap();
-    shop.write_and_verify(&new).await;
-    let old = shop.start_earlier_release(1, Version::Reordered).await;
-    // The second rebalance would hand tasks over. The joins and syncs of both account for half of these requests.
-    support::wait_for_requests(&shop.cluster, RequestKind::Heartbeat, 18).await;
-    shop.write_and_verify(&new).await;
-    assert_eq!(old.metrics().tasks_restored, 0);
-    close(new).await;
-    shop.write_and_verify(&old).await;
-}
+/// Makes an instance behave like Kafka Streams, which neither sends nor checks a topology fingerprint.
+struct WithoutFingerprint(MemoryCluster);
 
-#[cfg(feature = "rocksdb")]
-#[tokio::test]
-async fn rolling_upgrade_from_an_earlier_release_counts_exactly_once() {
-    let mut shop = Shop::new();
-    let leader = shop.start_earlier_release(0, Version::First).await;
-    let old = shop.start_earlier_release(1, Version::First).await;
-    wait_for_task_or_failure(&old).await;
-    shop.write_and_verify(&old).await;
-    leader.close(CloseOptions::default().remain_in_group()).await.unwrap();
-    let leader = shop.start(0, Version::Filtered).await.unwrap();
-    shop.write_and_verify(&leader).await;
-    let third = shop.start(2, Version::Filtered).await.unwrap();
-    wait_for_task_or_failure(&third).await;
-    let before = old.metrics().records_processed;
-    shop.write_and_verify(&third).await;
-    assert!(
-        old.metrics().records_processed > before,
-        "the earlier release keeps tasks under the new leader"
-    );
-    close(old).await;
-    shop.write_and_verify(&leader).await;
-}
-
-/// Makes an instance behave like a release that neither sends nor checks a topology fingerprint.
-struct EarlierRelease(MemoryCluster);
-
-struct EarlierMember {
+struct MemberWithoutFingerprint {
     inner: Box<dyn ClassicMember>,
     /// The first protocol in the instance's JoinGroup request. `poll` reports it as the protocol that the group chose,
     /// so that the instance accepts its assignment without checking it.
@@ -251,7 +213,7 @@ fn hide_fingerprint(subscription: &mut [u8]) {
     }
 }
 
-impl ClassicMember for EarlierMember {
+impl ClassicMember for MemberWithoutFingerprint {
     fn send(&mut self, mut request: ClassicRequest) {
         match &mut request {
             ClassicRequest::Join(join) => {
@@ -270,10 +232,9 @@ impl ClassicMember for EarlierMember {
         if let Some(Ok(ClassicResponse::Joined(group))) = &mut response {
             group.protocol.clone_from(&self.preferred);
             for member in &mut group.members {
-                // Without a fingerprint and an instance ID, the leader takes the member for a Kafka Streams instance.
+                // Without a fingerprint, the leader takes the member for a Kafka Streams instance.
                 // Such a member checks its own assignment, so the leader gives it tasks.
                 hide_fingerprint(&mut member.subscription);
-                member.instance_id = None;
             }
         }
         response
@@ -282,7 +243,7 @@ impl ClassicMember for EarlierMember {
 
 type ClusterResult<T> = std::result::Result<T, ClusterError>;
 
-impl Cluster for EarlierRelease {
+impl Cluster for WithoutFingerprint {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Consumer>> {
         self.0.consumer(config, waker)
     }
@@ -305,7 +266,7 @@ impl Cluster for EarlierRelease {
         waker: Arc<dyn Waker>,
     ) -> ClusterResult<Box<dyn ClassicMember>> {
         let inner = self.0.classic_member(client_id, group_id, waker)?;
-        Ok(Box::new(EarlierMember {
+        Ok(Box::new(MemberWithoutFingerprint {
             inner,
             preferred: String::new(),
         }))

@@ -1,8 +1,7 @@
 //! A version of a service with a stream, final windows, and three output tables in Redis and PostgreSQL. It runs until its
 //! input is closed.
 //!
-//! The upgrade test also compiles this program against release 06cfba37. It may therefore use only the API of that
-//! release, and must not use this crate's library.
+//! An upgrade test runs it on the state of release 06cfba37, so it must keep its topology and its arguments.
 use std::{path::PathBuf, thread};
 
 use clap::Parser;

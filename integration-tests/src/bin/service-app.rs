@@ -1,7 +1,6 @@
 //! A test service that replies with rolling features. A request is its own event time. It runs until its input is closed.
 //!
-//! The upgrade test also compiles this program against release 6b86b4da. It may therefore use only the API of that
-//! release, and must not use this crate's library.
+//! An upgrade test runs it on the state of release 6b86b4da, so it must keep its topology and its arguments.
 use std::path::PathBuf;
 
 use clap::Parser;

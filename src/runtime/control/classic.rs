@@ -654,7 +654,7 @@ fn decode(bytes: &[u8]) -> Option<Instructions> {
 }
 
 /// Converts a process ID to the UUID that the protocol requires. An ID that is not a UUID is hashed.
-pub(super) fn process_uuid(process_id: &str) -> [u8; 16] {
+fn process_uuid(process_id: &str) -> [u8; 16] {
     let digits: String = process_id.chars().filter(|c| *c != '-').collect();
     match u128::from_str_radix(&digits, 16) {
         Ok(id) if digits.len() == 32 => id.to_be_bytes(),

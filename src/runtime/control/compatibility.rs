@@ -2,8 +2,8 @@
 //!
 //! Two versions are compatible if each task ID has the same source, repartition and changelog topics in both. Each
 //! member sends a hash of these topics, the *fingerprint*, as a client tag. The leader assigns tasks only to members
-//! whose fingerprint equals its own. Kafka Streams and earlier releases of Millstream neither send nor check
-//! fingerprints. While such a member is in the group, the other members verify the leader's assignment themselves.
+//! whose fingerprint equals its own. Kafka Streams neither sends nor checks fingerprints. While such a member is in the
+//! group, the other members verify the leader's assignment themselves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,6 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-use super::classic::process_uuid;
 use crate::{
     assignor::{Instructions, Subscription},
     cluster::{
@@ -26,12 +25,10 @@ use crate::{
 
 pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
 /// The status code that the leader sends to a member that it excludes because of its topology. The brokers' status
-/// codes are small, so they cannot collide with it. Earlier releases only log this code.
+/// codes are small, so they cannot collide with it.
 const STATUS_EXCLUDED: i8 = 100;
 const TOPOLOGY_DIFFERS: &str =
     "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
-const UNVERIFIED_RELEASE: &str =
-    "it runs an earlier release of Millstream, which neither reports its topology nor checks its tasks";
 
 /// The topics of each sub-topology in this version.
 pub(crate) struct Compatibility {
@@ -39,8 +36,6 @@ pub(crate) struct Compatibility {
     /// The topics that each sub-topology reads by name.
     sources: BTreeMap<u32, BTreeSet<String>>,
     patterns: Arc<Patterns>,
-    /// The IDs of the members whose assignment `verify` has found to match this topology.
-    verified: BTreeSet<String>,
 }
 
 /// The members of one generation, divided by whether they may run this version's tasks.
@@ -79,7 +74,6 @@ impl Compatibility {
             fingerprint: format!("{number:016x}"),
             sources,
             patterns,
-            verified: BTreeSet::new(),
         }
     }
 
@@ -109,16 +103,16 @@ impl Compatibility {
                 continue;
             };
             let owns = !subscription.owned.is_empty();
-            let Some(reason) = self.exclusion_reason(member, &subscription) else {
+            if self.has_same_topology(&subscription) {
                 this_version_owns_tasks |= owns;
                 admission.admitted.push(member.clone());
                 continue;
-            };
-            other_version_owns_tasks |= owns && reason == TOPOLOGY_DIFFERS;
+            }
+            other_version_owns_tasks |= owns;
             let instructions = Instructions {
                 status: Some((
                     STATUS_EXCLUDED,
-                    format!("the leader assigns no tasks to this member: {reason}"),
+                    format!("the leader assigns no tasks to this member: {TOPOLOGY_DIFFERS}"),
                 )),
                 join_again_ms: owns.then_some(0),
                 ..Instructions::default()
@@ -132,9 +126,9 @@ impl Compatibility {
         Ok(admission)
     }
 
-    fn exclusion_reason(&self, member: &JoinedMember, subscription: &Subscription) -> Option<&'static str> {
+    fn has_same_topology(&self, subscription: &Subscription) -> bool {
         if let Some((_, fingerprint)) = subscription.tags.iter().find(|(tag, _)| tag == FINGERPRINT_TAG) {
-            return (*fingerprint != self.fingerprint).then_some(TOPOLOGY_DIFFERS);
+            return *fingerprint == self.fingerprint;
         }
         let named = || self.sources.values().flatten();
         let reads_more = subscription
@@ -143,22 +137,14 @@ impl Compatibility {
             .any(|topic| self.subtopology_of(topic).is_none());
         // With a pattern, Kafka Streams subscribes only to the topics that exist.
         let reads_less = self.patterns.is_empty() && named().any(|topic| !subscription.topics.contains(topic));
-        if reads_more || reads_less {
-            return Some(TOPOLOGY_DIFFERS);
-        }
-        // Kafka Streams is safe to admit: it reads exactly the assigned partitions, and fails if they do not fit the
-        // task. An earlier Millstream release derives the partitions from the task ID, so it could read the wrong
-        // topics. Such a release is recognised by its instance ID, `<process ID>-<thread>`.
-        let process = member.instance_id.as_deref().and_then(|id| id.rsplit_once('-'));
-        let derives_partitions = process.is_some_and(|(id, _)| process_uuid(id) == subscription.process_id);
-        let unambiguous = self.sources.len() == 1 && named().count() <= 1;
-        (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED_RELEASE)
+        // Kafka Streams is safe to admit: it reads exactly the assigned partitions, and fails if they do not fit the task.
+        !(reads_more || reads_less)
     }
 
     /// Checks assignments against this topology. `own` is this member's assignment, `group` has the known assignments
     /// of the group by member ID, and `counts` has the partition count of each topic.
     pub(super) fn verify(
-        &mut self,
+        &self,
         own: &Instructions,
         group: &[(String, Instructions)],
         counts: &BTreeMap<String, i32>,
@@ -195,16 +181,6 @@ impl Compatibility {
                     "task {name} reads the topic {topic} in this version, but not in the group"
                 )));
             }
-        }
-        if !group.is_empty()
-            && self
-                .sources
-                .values()
-                .flatten()
-                .all(|topic| assigned.contains(topic.as_str()))
-        {
-            let admitted = group.iter().filter(|(_, instructions)| instructions.status.is_none());
-            self.verified = admitted.map(|(id, _)| id.clone()).collect();
         }
         Ok(())
     }

@@ -286,7 +286,6 @@ impl StreamThreadFactory {
         let link = self.join();
         let cx = ThreadContext {
             index: self.index,
-            compact_offsets: b.compact_offsets,
             whole_since: b.whole_since.clone(),
             config: b.config.clone(),
             topology: b.topology.clone(),

@@ -38,7 +38,6 @@ pub(crate) struct Blueprint {
     pub(crate) unrecorded: Option<UnrecordedManifest>,
     /// The generation of the manifest of this version, or zero if it has none.
     pub(crate) generation: u64,
-    pub(crate) compact_offsets: bool,
     /// See `Manifest::whole_since`.
     pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) completeness: Arc<Completeness>,

@@ -45,7 +45,6 @@ pub(super) struct Recorded {
     pub(super) pending: Option<UnrecordedManifest>,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
-    pub(super) reads_compact_offsets: bool,
     pub(super) topics_without_values: BTreeSet<String>,
     pub(super) whole_since: BTreeMap<String, i64>,
     /// The harmful settings that the internal topics still have.
@@ -63,7 +62,6 @@ pub(super) async fn apply(
     let mut recorded = Recorded {
         pending: None,
         generation: plan.generation,
-        reads_compact_offsets: plan.reads_compact_offsets,
         topics_without_values: plan.topics_without_values.clone(),
         whole_since: plan.whole_since.clone(),
         unrepaired: Vec::new(),
@@ -246,7 +244,7 @@ async fn record_manifest(
             ..own.manifest.clone()
         };
         require(first.agrees_with(&declared), &config.application_id)?;
-        (recorded.generation, recorded.reads_compact_offsets) = (first.generation, first.reads_compact_offsets);
+        recorded.generation = first.generation;
         recorded.topics_without_values = first.topics_without_values.clone();
         recorded.whole_since.extend(first.whole_since.clone());
     }

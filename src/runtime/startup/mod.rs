@@ -112,8 +112,6 @@ impl Startup {
             manifest_mark: plan.manifest_mark,
             state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),
             config,
-            // Kafka Streams must be able to continue from the offsets of an unordered topology.
-            compact_offsets: recorded.reads_compact_offsets && plan.topology.event_time().ordering_slack().is_some(),
             whole_since: recorded.whole_since,
             topology: plan.topology,
             description: Arc::new(plan.description),

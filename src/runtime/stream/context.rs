@@ -32,7 +32,6 @@ pub(crate) struct ThreadContext {
     pub(crate) index: usize,
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
-    pub(crate) compact_offsets: bool,
     pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) completeness: Arc<Completeness>,
     pub(crate) manifest_mark: Option<ManifestMark>,

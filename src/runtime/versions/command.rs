@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// How many removed versions the record keeps, beside the first. Old records stay, because release 06cfba37 reads from offset 0.
+/// How many removed versions the record keeps, beside the first.
 const REMOVED_VERSIONS: usize = 8;
 
 #[derive(Clone, Debug)]

@@ -270,12 +270,7 @@ impl Coordinator<'_> {
     }
 
     fn plan(&self, switch: &Switch) -> Plan {
-        // An earlier release may have written the record since this instance has described its topology there.
-        let mut service = self.log.service.clone();
-        if let Some(own) = service.versions.get_mut(&switch.to) {
-            own.program.paths = Some(self.paths.clone());
-        }
-        Plan::of(&service, switch, self.log.timer.now().wall_ms)
+        Plan::of(&self.log.service, switch, self.log.timer.now().wall_ms)
     }
 
     /// A drain includes the backlog that has been fetched. Records that it is advancing, if so, which keeps all instances

@@ -1,6 +1,6 @@
 //! The record of a service: its versions, their roles, and the promotion in progress. It is stored as JSON.
 //!
-//! Release 06cfba37 reads it too, and drops the fields with a default when it writes. Their absence must therefore be safe.
+//! Records that release 06cfba37 has written lack the fields with a default. Their absence must therefore be safe.
 #![allow(missing_docs, reason = "exported only for the command-line tool")]
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -384,9 +384,6 @@ impl Service {
             Phase::Publish => Step::Hold,
             Phase::Prepare => Step::Run,
         });
-        // Release 06cfba37 cannot read a tombstone in a journal.
-        let are_current =
-            (self.versions.values()).all(|other| other.retired.is_some() || other.program.paths.is_some());
         let sources = version.program.paths.iter().flat_map(|paths| &paths.stores);
         Instruction {
             application_id: id.to_owned(),
@@ -398,12 +395,7 @@ impl Service {
                 .filter(|(output, _)| version.paths_to(output).is_none_or(|paths| !paths.holds.is_empty()))
                 .collect(),
             released: version.released.clone(),
-            tombstone_journals: version
-                .tombstone_journals
-                .iter()
-                .filter(|_| are_current)
-                .cloned()
-                .collect(),
+            tombstone_journals: version.tombstone_journals.iter().cloned().collect(),
             stateless_sources: sources
                 .filter(|(_, needs)| needs.of_records.ms == 0)
                 .map(|(topic, _)| topic.clone())

@@ -83,7 +83,6 @@ async fn retiring_a_version_deletes_no_record_and_keeps_only_recent_ids() {
         site.cluster.write(&own, StringSerde, StringSerde, record).unwrap();
         internal::retire(&site.cluster, &id).unwrap();
     }
-    // Release 06cfba37 reads the topic from offset 0.
     assert_eq!(bounds(&site.cluster, TOPIC, Isolation::ReadUncommitted)[0].0, 0);
     let recent = (12..20)
         .map(|n| format!("trial-{n}"))

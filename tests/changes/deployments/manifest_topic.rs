@@ -106,7 +106,7 @@ async fn the_stored_format_is_stable() {
         r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
         r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
         r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
-        r#""delays_other_tasks":false}},"repartition_topics":[],"reads_compact_offsets":true,"retired":{}}}"#,
+        r#""delays_other_tasks":false}},"repartition_topics":[],"retired":{}}}"#,
     );
     assert_eq!(manifests(&env)[0].1, expected);
 }

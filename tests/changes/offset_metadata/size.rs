@@ -117,7 +117,7 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
 }
 
 #[tokio::test]
-async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_a_manifest() {
+async fn only_an_ordered_topology_commits_compact_offsets() {
     let env = TestEnv::new(&["in", "out"], 1);
     let run = async |stores: &[&str], is_ordered| {
         env.write("in", [("ann", 1, ago(HOUR))]);
@@ -138,8 +138,8 @@ async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_
     let (kafka_streams, compact) = (2, b'M');
     assert_eq!(run(&["a"], false).await, kafka_streams);
     delete_manifest();
-    assert_eq!(run(&["a"], true).await, kafka_streams);
-    assert_eq!(run(&["a"], true).await, kafka_streams);
+    assert_eq!(run(&["a"], true).await, compact);
+    assert_eq!(run(&["a"], true).await, compact);
     assert_eq!(run(&["a", "b"], true).await, compact);
     delete_manifest();
     assert_eq!(run(&["a", "b"], true).await, compact);

@@ -18,7 +18,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 #[derive(Args)]
 pub(crate) struct Options {
     /// The commit to compare with. It must be in the Git history.
-    #[arg(long, default_value = "06cfba37")]
+    #[arg(long, default_value = "8dcc7d3c")]
     baseline: String,
     /// The number of pairs of builds of which each time is the median.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]

@@ -55,8 +55,6 @@ pub struct Task {
     /// Whether the task's repartition topics are partitioned by the key bytes of the input records. Committed with the
     /// offsets.
     pub by_input: bool,
-    /// Whether the offset metadata uses the compact form, which neither Kafka Streams nor earlier releases can read.
-    pub compact_offsets: bool,
     pub pause: pause::Pause,
     /// Whether the task needs no turn as long as it is not dirty.
     sleeps: bool,
@@ -86,7 +84,6 @@ impl Task {
             logs: TaskLogs::default(),
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             by_input: false,
-            compact_offsets: false,
             pause: Default::default(),
             sleeps: false,
             awaits_flush: false,

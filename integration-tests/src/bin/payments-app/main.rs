@@ -1,7 +1,6 @@
 //! An exactly-once test application that runs eight topologies over card payments, in event-time order.
 //!
-//! The upgrade tests also compile this program against release 3e764761. It may therefore use only the API of that
-//! release, and must not use this crate's library.
+//! An upgrade test runs it on the state of release 3e764761, so it must keep its topology and its arguments.
 mod topologies;
 
 use std::{path::PathBuf, time::Instant};

@@ -1,4 +1,4 @@
-//! The progress topic on a real broker: a rolling upgrade from markers and back, and a chain of applications.
+//! The progress topic on a real broker: an upgrade from markers, and a chain of applications.
 use std::{
     path::Path,
     process::{Command, Stdio},
@@ -91,23 +91,19 @@ impl Relay {
 }
 
 #[test]
-fn a_rolling_upgrade_ends_the_markers_and_a_rollback_resumes_them() {
+fn an_upgrade_ends_the_markers() {
     let (released, mut relay) = (release::build("06cfba37", "relay-app.rs"), Relay::new());
-    let mut instances = [0, 1].map(|instance| relay.start(&released, instance));
+    let instances = [0, 1].map(|instance| relay.start(&released, instance));
     relay.send_batch();
     relay.assert_sorted("out");
-    for program in [Path::new(CURRENT), &released] {
-        for (instance, process) in instances.iter_mut().enumerate() {
-            relay.send_batch();
-            assert!(process.0.wait().unwrap().success());
-            *process = relay.start(program, instance);
-            relay.assert_sorted("out");
-            // By now, instances of both releases have tasks.
-            (0..3).for_each(|_| _ = relay.cost_of_batch());
-        }
-        let has_markers = program == released;
-        until("the expected traffic", || (relay.cost_of_batch() > 1) == has_markers);
+    until("the release sends markers", || relay.cost_of_batch() > 1);
+    relay.send_batch();
+    for mut process in instances {
+        assert!(process.0.wait().unwrap().success());
     }
+    let _instances = [0, 1].map(|instance| relay.start(CURRENT, instance));
+    relay.assert_sorted("out");
+    until("the markers have ended", || relay.cost_of_batch() <= 1);
 }
 
 #[test]

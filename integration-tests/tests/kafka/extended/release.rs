@@ -8,6 +8,10 @@ use std::{
 
 use millstream_integration_tests::kafka::cache_dir;
 
+/// The commit that has the source of the programs. That source compiles against every release that the tests build.
+const PROGRAMS: &str = "8dcc7d3c";
+const SOURCES: &str = "integration-tests/src/bin";
+
 /// Returns the path of the program. `main` is its source file in `src/bin`. `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt one.
 pub(super) fn build(commit: &str, main: &str) -> PathBuf {
     build_with(commit, main, "")
@@ -27,22 +31,12 @@ fn build_with(commit: &str, main: &str, dependency: &str) -> PathBuf {
         return prebuilt.into();
     }
     let _alone = BUILDING.lock().unwrap_or_else(PoisonError::into_inner);
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let directory = cache_dir().unwrap().join(format!("release-{commit}"));
     let (library, app) = (directory.join("millstream"), directory.join("app"));
-    for path in [&library, &app] {
-        fs::create_dir_all(path).unwrap();
-    }
-    // `git archive` gives the files the commit's modification time, so extracting them again causes no rebuild.
-    let archive = directory.join("source.tar");
-    let mut git = Command::new("git");
-    run(git
-        .current_dir(tests.join(".."))
-        .args(["archive", commit, "-o"])
-        .arg(&archive));
-    run(Command::new("tar").current_dir(&library).arg("-xf").arg(&archive));
+    extract(commit, ".", &library);
+    extract(PROGRAMS, SOURCES, &app);
     let name = main.split(['/', '.']).next().unwrap();
-    let main = tests.join("src/bin").join(main);
+    let main = app.join(SOURCES).join(main);
     let manifest = format!(
         r#"
         [workspace]
@@ -71,6 +65,22 @@ fn build_with(commit: &str, main: &str, dependency: &str) -> PathBuf {
     cargo.current_dir(&app).env_remove("RUSTC_WORKSPACE_WRAPPER");
     run(cargo.args(["build", "--quiet", "--target-dir", "target"]));
     app.join("target/debug").join(name)
+}
+
+/// `git archive` gives the files the commit's modification time, so extracting them again causes no rebuild.
+fn extract(commit: &str, path: &str, target: &Path) {
+    fs::create_dir_all(target).unwrap();
+    let (root, archive) = (
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
+        target.with_extension("tar"),
+    );
+    let mut git = Command::new("git");
+    run(git
+        .current_dir(root)
+        .args(["archive", "-o"])
+        .arg(&archive)
+        .args([commit, path]));
+    run(Command::new("tar").current_dir(target).arg("-xf").arg(&archive));
 }
 
 fn run(command: &mut Command) {

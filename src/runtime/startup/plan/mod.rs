@@ -76,8 +76,6 @@ pub(super) struct Plan {
     pub(super) needs_empty_group: bool,
     /// Whether a change is accepted only because its store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
-    /// Whether the stored manifest allows the compact format of offset metadata.
-    pub(super) reads_compact_offsets: bool,
     /// See `Manifest::topics_without_values`.
     pub(super) topics_without_values: BTreeSet<String>,
     /// The generation of the stored manifest, or zero.
@@ -110,7 +108,6 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         needs_empty_group: false,
         assumes_no_other_version: false,
-        reads_compact_offsets: false,
         topics_without_values: BTreeSet::new(),
         generation: 0,
         whole_since: BTreeMap::new(),

@@ -10,13 +10,12 @@ use crate::{
         io::manifests::{StoredManifest, UnrecordedManifest},
         startup::facts::{Known, Unknown, has_processed},
     },
-    task::CommittedMetadata,
 };
 
 /// Adds the action that records the manifest, unless that is already stored, unneeded or inaccessible.
 pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
-    (plan.generation, plan.reads_compact_offsets) = (old.generation, old.reads_compact_offsets);
+    plan.generation = old.generation;
     plan.topics_without_values = &old.topics_without_values & &new.topics_without_values;
     let found = facts.whole_since.clone().ok_or(Unknown::WholeSince)?;
     plan.whole_since = found.times;
@@ -47,7 +46,6 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (mut manifest, mut retired) = (cx.manifest.clone(), old.retired.clone());
     manifest.generation = old.generation.saturating_add(1);
     (manifest.whole_since, manifest.exposures) = (plan.whole_since.clone(), plan.exposures.clone());
-    manifest.reads_compact_offsets = old.reads_compact_offsets || may_use_compact_offsets(review)?;
     // The instance omits the values of an added topic only once it has read that list from the stored manifest.
     manifest.topics_without_values = &plan.topics_without_values | &added_counted_topics(review)?;
     for (name, store) in old.stores.clone() {
@@ -82,12 +80,4 @@ fn added_counted_topics(review: &Review<'_>) -> Known<BTreeSet<String>> {
     let knows_old_topics = review.has_manifest() || !has_processed(review.cx.facts.offsets()?.values());
     let added = (review.new.topics_without_values).difference(&review.old.repartition_topics);
     Ok(added.filter(|_| knows_old_topics).cloned().collect())
-}
-
-/// Returns whether the compact format of offset metadata may be enabled. Earlier releases cannot read it. Such a
-/// release may still be in the group, or may come back if the deployment of the first manifest is rolled back.
-fn may_use_compact_offsets(review: &Review<'_>) -> Known<bool> {
-    let (is_alone, offsets) = (!review.cx.facts.has_members()?, review.cx.facts.offsets()?);
-    let has_started = offsets.values().any(|o| CommittedMetadata::is_compact(&o.metadata));
-    Ok(has_started || (is_alone && (review.has_manifest() || offsets.is_empty())))
 }

@@ -317,7 +317,6 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
 }
 
 fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
-    task.compact_offsets = cx.compact_offsets;
     let waker = cx.waker.clone();
     task.start_calls(
         &cx.calls,

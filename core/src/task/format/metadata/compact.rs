@@ -1,5 +1,5 @@
 //! A shorter encoding of the named entries in offset metadata. Topologies with ordered repartition use it. Kafka
-//! Streams and earlier releases cannot read it.
+//! Streams cannot read it.
 //!
 //! An entry is `tag(1) value name`. The top two bits of the tag select the encoding of the value, and the other six
 //! select the encoding of the name.

@@ -63,7 +63,7 @@ impl CommittedMetadata {
         write(self.partition_time, &processors)
     }
 
-    pub fn is_compact(text: &str) -> bool {
+    pub(super) fn is_compact(text: &str) -> bool {
         text.starts_with('T')
     }
 

@@ -3,7 +3,7 @@
 //! Kafka Streams merges the entries of all partitions of a task, and commits the result with each partition. Names that
 //! contain data would accumulate there, so names are fixed and data goes into values. There are two exceptions: the
 //! clocks (event times) of operators, and the checkpoint of an ordered topic, which Kafka Streams cannot read anyway.
-//! Both keep their variable names, because earlier releases look for those names during a rolling upgrade.
+//! Both keep their variable names, because committed offsets have them.
 
 use crate::dsl::fnv::hash64;
 

@@ -117,18 +117,6 @@ fn decodes_ordered_input_metadata_of_earlier_versions() {
     }
 }
 
-/// In a rolling upgrade, release 3e764761 receives tasks that this version has committed.
-#[test]
-fn reencoding_keeps_the_entries_that_release_3e764761_needs() {
-    let entries = |text: &str| CommittedMetadata::decode(text).processors;
-    for text in [SOURCE, TABLE, MERGE, MERGE_WITH_DUE_TIME] {
-        let (mut expected, mut written) = (entries(text), entries(&OffsetMetadata::decode(text).encode()));
-        expected.retain(|(name, _)| !name.starts_with("millstream-log") && name != "millstream-commit");
-        written.retain(|(name, _)| name != "#c");
-        assert_eq!(written, expected);
-    }
-}
-
 #[test]
 fn the_names_of_clocks_never_change() {
     let mut metadata = OffsetMetadata::default();

@@ -47,9 +47,6 @@ pub struct Manifest {
     /// Whether the topology was built with `StreamsBuilder::exact`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exact: bool,
-    /// Whether every instance reads compact offset metadata. It is never set while a release without manifests may run.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reads_compact_offsets: bool,
     /// The `Consumed::history_before` time of each source topic that has a warm start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub history: BTreeMap<String, i64>,

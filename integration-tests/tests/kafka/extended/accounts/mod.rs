@@ -181,7 +181,8 @@ impl Site {
         ]);
         command.args(program.follows.map(|live| format!("--follow={live}")));
         command.args(program.erases.map(|account| format!("--erase={account}")));
-        let inherited = program.follows.iter().flat_map(|live| &self.versions[live].erased);
+        let followed = program.follows.and_then(|live| self.versions.get(&live));
+        let inherited = followed.iter().flat_map(|version| &version.erased);
         let version = Version {
             erased: inherited.copied().chain(program.erases).collect(),
             program,

@@ -44,7 +44,7 @@ impl Site {
         let mut all = Sizes::new();
         for topic in self.internal_topics() {
             let (mut sizes, name) = (self.record_sizes(&topic), topic.replace(&self.named(""), ""));
-            // Release 06cfba37 reads the roles from offset 0, so their old records stay. Only their size can level off.
+            // The old records of the roles stay. Only their size can level off.
             if name == "v1-millstream-versions" {
                 sizes = sizes.split_off(sizes.len() - 1);
             }

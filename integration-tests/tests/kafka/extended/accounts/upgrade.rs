@@ -19,12 +19,17 @@ impl Site {
         self.start(number, program, binary);
     }
 
-    /// Restarts a version with the current release.
-    fn upgrade(&mut self, number: u8) {
-        let mut old = self.versions.remove(&number).unwrap();
-        drop(old.process.0.stdin.take());
-        assert!(old.process.0.wait().unwrap().success());
-        self.start(number, old.program, Path::new(CURRENT));
+    /// Stops all versions, and restarts them with the current release, the live one first.
+    fn upgrade(&mut self) {
+        for version in self.versions.values_mut() {
+            drop(version.process.0.stdin.take());
+            assert!(version.process.0.wait().unwrap().success());
+        }
+        let mut stopped = Vec::from_iter(std::mem::take(&mut self.versions));
+        stopped.sort_by_key(|(number, _)| *number != self.live());
+        for (number, old) in stopped {
+            self.start(number, old.program, Path::new(CURRENT));
+        }
     }
 
     /// Deletes the records of the Redis sinks, as retention would, once they have been published.
@@ -55,7 +60,7 @@ fn versions_of_the_release_are_upgraded_in_place_and_then_promoted_and_rolled_ba
     site.check_limits(None);
     site.follow(3, &RELEASED);
     site.expire_outputs();
-    (1..=3).for_each(|number| site.upgrade(number));
+    site.upgrade();
 
     // The release has saved these rows before they expired.
     site.promote(1);
@@ -64,32 +69,6 @@ fn versions_of_the_release_are_upgraded_in_place_and_then_promoted_and_rolled_ba
     site.promote(2);
     site.check_limits(Some(1));
     site.expire_outputs();
-    site.promote(3);
-    site.check_limits(None);
-    site.check_payments();
-}
-
-#[test]
-fn a_live_version_of_the_release_changes_places_with_a_current_follower() {
-    let mut site = Site::new(&RELEASED);
-    site.follow(2, Path::new(CURRENT));
-    site.expire_outputs();
-    // The release keeps no rows while it is live, so the values of those that have expired are lost.
-    assert!(site.promote(2).contains("a rollback cannot restore"));
-    site.check_limits(None);
-    site.expire_outputs();
-    site.promote(1);
-    site.check_limits(Some(2));
-    site.expire_outputs();
-    site.promote(2);
-    site.check_limits(None);
-
-    site.upgrade(1);
-    site.expire_outputs();
-    site.promote(1);
-    site.check_limits(Some(2));
-    site.retire(2);
-    site.follow(3, Path::new(CURRENT));
     site.promote(3);
     site.check_limits(None);
     site.check_payments();

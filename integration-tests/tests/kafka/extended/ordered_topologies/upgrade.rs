@@ -79,32 +79,3 @@ fn offline_upgrade_causes_no_loss_or_duplicates() {
     (0..3).for_each(|instance| app.start(instance, current_app()));
     app.finish_and_compare();
 }
-
-#[test]
-fn rolling_upgrade_causes_no_loss_or_duplicates() {
-    let server = KafkaServer::shared().unwrap();
-    let mut app = start_release(&server, 133);
-    build_up_work(&mut app, 63);
-    app.stop(0);
-    app.start(0, current_app());
-    app.set_outage(false);
-    app.wait_for_minute(63);
-    app.produce_until(70);
-    until("the new instance has tasks", || app.processed(0) > 0);
-
-    let before = [0, 1].map(|instance| app.processed(instance));
-    for minute in [80, 100, 123] {
-        app.produce_until(minute);
-        app.wait_for_minute(minute);
-    }
-    until("both versions have processed records in one group", || {
-        (0..2).all(|instance| app.processed(instance) > before[instance])
-    });
-
-    build_up_work(&mut app, 133);
-    app.stop(1);
-    assert_work_is_pending(&app);
-    app.start(1, current_app());
-    app.set_outage(false);
-    app.finish_and_compare();
-}
