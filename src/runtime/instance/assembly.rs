@@ -17,7 +17,7 @@ use crate::{
     clock::Now,
     cluster::{Cluster, ConsumerConfig, ProducerConfig, Waker},
     config::StreamsConfig,
-    dsl::engine::Topology,
+    dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     membership::{MemberConfig, Timing},
     runtime::{
@@ -286,7 +286,6 @@ impl StreamThreadFactory {
         let link = self.join();
         let cx = ThreadContext {
             index: self.index,
-            compact_offsets: b.compact_offsets,
             whole_since: b.whole_since.clone(),
             config: b.config.clone(),
             topology: b.topology.clone(),

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::{Cluster, Consumer, ConsumerConfig, TopologyDescription, Waker},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::CallRuntime},
+    dsl::{engine::calls::CallRuntime, topology::Topology},
     error::{Error, Result},
     hosting::{owners::PartitionOwners, views::Views},
     metrics::counters::Metrics,
@@ -38,7 +38,6 @@ pub(crate) struct Blueprint {
     pub(crate) unrecorded: Option<UnrecordedManifest>,
     /// The generation of the manifest of this version, or zero if it has none.
     pub(crate) generation: u64,
-    pub(crate) compact_offsets: bool,
     /// See `Manifest::whole_since`.
     pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) completeness: Arc<Completeness>,

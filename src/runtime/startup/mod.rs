@@ -53,11 +53,9 @@ use crate::{
     cluster::{Admin, Cluster, GroupClient, NoopWaker},
     config::StreamsConfig,
     dsl::{
-        engine::{
-            Topology,
-            calls::{CallRuntime, Spawn},
-        },
+        engine::calls::{CallRuntime, Spawn},
         topology::{
+            Topology,
             changes::{manifest_of, omit_values},
             manifest::Exposure,
         },
@@ -114,8 +112,6 @@ impl Startup {
             manifest_mark: plan.manifest_mark,
             state: StateMachine::new(&config.application_id, stream_threads(&plan.topology, &config)),
             config,
-            // Kafka Streams must be able to continue from the offsets of an unordered topology.
-            compact_offsets: recorded.reads_compact_offsets && plan.topology.event_time().ordering_slack().is_some(),
             whole_since: recorded.whole_since,
             topology: plan.topology,
             description: Arc::new(plan.description),
@@ -333,7 +329,7 @@ impl Startup {
 /// sessions time out. Returns the client that sends the requests.
 fn remove_predecessor(session: &mut Session<'_>) -> Option<Box<dyn GroupClient>> {
     let (config, id) = (session.config, &session.config.application_id);
-    let (members, _) = find_members_by_name(session.groups().ok()?, id, config.group.instance_name.as_ref()?).ok()?;
+    let (members, _) = find_members_by_name(&mut *session.groups, id, config.group.instance_name.as_ref()?).ok()?;
     let mut client = session
         .cluster
         .group(&client_id(config), id, Arc::new(NoopWaker))

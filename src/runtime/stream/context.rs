@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use crate::{
     cluster::{Throttling, Waker},
     config::StreamsConfig,
-    dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
+    dsl::{
+        engine::{CompleteUntil, calls::CallRuntime},
+        topology::Topology,
+    },
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{
@@ -29,7 +32,6 @@ pub(crate) struct ThreadContext {
     pub(crate) index: usize,
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
-    pub(crate) compact_offsets: bool,
     pub(crate) whole_since: BTreeMap<String, i64>,
     pub(crate) completeness: Arc<Completeness>,
     pub(crate) manifest_mark: Option<ManifestMark>,

@@ -106,7 +106,7 @@ async fn the_stored_format_is_stable() {
         r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
         r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
         r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
-        r#""delays_other_tasks":false}},"repartition_topics":[],"reads_compact_offsets":true,"retired":{}}}"#,
+        r#""delays_other_tasks":false}},"repartition_topics":[],"retired":{}}}"#,
     );
     assert_eq!(manifests(&env)[0].1, expected);
 }
@@ -143,7 +143,7 @@ impl Cluster for HookedCluster {
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
         self.0.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> Result<Box<dyn GroupAdmin>> {
         self.0.group_admin(client_id)
     }
 }

@@ -117,7 +117,7 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
 }
 
 #[tokio::test]
-async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_a_manifest() {
+async fn only_an_ordered_topology_commits_compact_offsets() {
     let env = TestEnv::new(&["in", "out"], 1);
     let run = async |stores: &[&str], is_ordered| {
         env.write("in", [("ann", 1, ago(HOUR))]);
@@ -138,8 +138,8 @@ async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_
     let (kafka_streams, compact) = (2, b'M');
     assert_eq!(run(&["a"], false).await, kafka_streams);
     delete_manifest();
-    assert_eq!(run(&["a"], true).await, kafka_streams);
-    assert_eq!(run(&["a"], true).await, kafka_streams);
+    assert_eq!(run(&["a"], true).await, compact);
+    assert_eq!(run(&["a"], true).await, compact);
     assert_eq!(run(&["a", "b"], true).await, compact);
     delete_manifest();
     assert_eq!(run(&["a", "b"], true).await, compact);
@@ -167,7 +167,7 @@ async fn unknown_entries_are_committed_again() {
 #[test]
 fn in_process_cluster_enforces_the_offset_metadata_limit() {
     let env = TestEnv::new(&["in"], 1000);
-    let mut groups = env.cluster.group_admin("operator").unwrap().unwrap();
+    let mut groups = env.cluster.group_admin("operator").unwrap();
     let mut commit = |partitions: i32, bytes: usize| {
         let offset = |partition| OffsetToCommit::new(TopicPartition::new("in", partition), 0, "A".repeat(bytes));
         let offsets: Vec<_> = (0..partitions).map(offset).collect();

@@ -55,8 +55,6 @@ pub struct Task {
     /// Whether the task's repartition topics are partitioned by the key bytes of the input records. Committed with the
     /// offsets.
     pub by_input: bool,
-    /// Whether the offset metadata uses the compact form, which neither Kafka Streams nor earlier releases can read.
-    pub compact_offsets: bool,
     pub pause: pause::Pause,
     /// Whether the task needs no turn as long as it is not dirty.
     sleeps: bool,
@@ -73,11 +71,6 @@ impl Task {
         Ok(Self::with_clocks(parts, log))
     }
 
-    #[deprecated(note = "use `open`, which also restores the clocks that are kept with the stores")]
-    pub fn new(parts: TaskParts) -> Self {
-        Self::with_clocks(parts, ClockLog::default())
-    }
-
     fn with_clocks(parts: TaskParts, clock_log: ClockLog) -> Self {
         let (id, graph, phase) = (parts.id, parts.graph, MovePhase::of_inputs(&parts.inputs));
         let mut inputs = Inputs::new(parts.inputs, &graph, parts.max_task_idle, parts.placement);
@@ -91,7 +84,6 @@ impl Task {
             logs: TaskLogs::default(),
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             by_input: false,
-            compact_offsets: false,
             pause: Default::default(),
             sleeps: false,
             awaits_flush: false,

@@ -30,12 +30,10 @@ use super::{
 use crate::{
     cluster::{TopologyDescription, derivation::declare_existing},
     config::StreamsConfig,
-    dsl::{
-        engine::Topology,
-        topology::{
-            changes::feature_sources,
-            manifest::{Exposure, Manifest},
-        },
+    dsl::topology::{
+        Topology,
+        changes::feature_sources,
+        manifest::{Exposure, Manifest},
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -78,8 +76,6 @@ pub(super) struct Plan {
     pub(super) needs_empty_group: bool,
     /// Whether a change is accepted only because its store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
-    /// Whether the stored manifest allows the compact format of offset metadata.
-    pub(super) reads_compact_offsets: bool,
     /// See `Manifest::topics_without_values`.
     pub(super) topics_without_values: BTreeSet<String>,
     /// The generation of the stored manifest, or zero.
@@ -112,7 +108,6 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         needs_empty_group: false,
         assumes_no_other_version: false,
-        reads_compact_offsets: false,
         topics_without_values: BTreeSet::new(),
         generation: 0,
         whole_since: BTreeMap::new(),
@@ -148,7 +143,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     let histories = cx.facts.histories.as_ref().ok_or(Unknown::Histories)?;
     plan.topology = placement.topology.clone();
     producers::check(cx, &mut plan)?;
-    let review = cx.facts.has_group_admin.then(|| Review::new(cx)).transpose()?;
+    let review = cx.facts.can_describe_group.then(|| Review::new(cx)).transpose()?;
     let repair = topics::check(cx, review.as_ref(), &mut plan)?;
     if let Some(review) = review {
         review.judge(&mut plan)?;

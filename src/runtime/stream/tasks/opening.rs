@@ -15,8 +15,8 @@ use crate::{
         codes::UNSTABLE_OFFSET_COMMIT,
     },
     dsl::{
-        engine::{GraphOptions, GraphPart, ProcessError, Subtopology, TaskEnvironment, TopicRef},
-        topology::changes::limit_completeness,
+        engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
+        topology::{Subtopology, changes::limit_completeness},
     },
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
@@ -317,7 +317,6 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
 }
 
 fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
-    task.compact_offsets = cx.compact_offsets;
     let waker = cx.waker.clone();
     task.start_calls(
         &cx.calls,
