@@ -131,7 +131,7 @@ fn task_report(id: &TaskId, published: &TaskSnapshot, thread: usize, now_ms: i64
         thread,
         is_running: published.is_running,
         stream_time_ms: published.stream_time_ms,
-        blocked: published.blocked.clone(),
+        holdup: published.blocked.clone(),
         paused_seconds: published.paused_for.as_secs_f64(),
         dropped: published.dropped,
         uncommitted_bytes: published.uncommitted_bytes,

@@ -71,7 +71,7 @@ pub struct TaskReport {
     /// The input partitions.
     pub partitions: Vec<PartitionReport>,
     /// With ordered repartition, the input that the task must wait for before it can process its buffered records.
-    pub blocked: Option<super::BlockedTask>,
+    pub holdup: Option<super::BlockedTask>,
 }
 
 /// A partition that a task reads.

@@ -639,7 +639,7 @@ fn draw_network_conditions(world: &mut World, faults: Faults) {
     world.network.small_fetches = world.random.chance(500);
     world.network.stale_end_offsets = world.random.chance(500);
     world.clients_retry = faults.losses && world.random.chance(500);
-    if faults.spurious_fencing {
+    if faults.refusals {
         world.network.fenced_per_mille = u32::try_from(world.random.log_uniform(1, 10)).unwrap_or(1);
     }
 }

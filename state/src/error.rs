@@ -21,7 +21,7 @@ pub enum StateError {
     },
     /// Files are corrupt or missing. The task must be wiped and restored from its changelogs.
     #[error("{} is corrupt ({message}); wipe the task, it is restored from its changelogs", path.display())]
-    Corrupt {
+    Damaged {
         /// The database.
         path: PathBuf,
         /// The database's error message.
@@ -115,6 +115,6 @@ impl StateError {
 
     /// Returns whether wiping and restoring the task helps.
     pub fn is_corruption(&self) -> bool {
-        matches!(self, Self::Corrupt { .. } | Self::MalformedRow { .. })
+        matches!(self, Self::Damaged { .. } | Self::MalformedRow { .. })
     }
 }

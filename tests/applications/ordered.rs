@@ -272,7 +272,7 @@ async fn held_records_count_as_lag_report_the_blocking_writer_and_survive_a_rest
             .report()
             .tasks
             .into_iter()
-            .filter_map(|task| task.blocked)
+            .filter_map(|task| task.holdup)
     };
     let blocked = until(|| blockers().find(|blocked| blocked.records == 3_000)).await;
     assert_eq!(

@@ -85,7 +85,7 @@ use std::time::Duration;
 /// # Failures and bad input
 ///
 /// - **A writer is dead, paused or restoring, or its source has an open transaction.** Its readers wait.
-///   `millstream_task_held_records`, `millstream_task_held_seconds` and `TaskReport::blocked` name it, and after 30 s so
+///   `millstream_task_held_records`, `millstream_task_held_seconds` and `TaskReport::holdup` name it, and after 30 s so
 ///   do `stall()` and the log. The liveness probe still passes.
 /// - **A record is written more than `max_delay` late.** It is processed immediately,
 ///   `millstream_out_of_order_records_total` counts it, and a warning gives a sufficient `max_delay`. If the clock has

@@ -28,7 +28,7 @@ fn revealing_faults(mutant: Mutant) -> Option<Faults> {
         },
         // This bug needs a producer that is fenced while a heartbeat is slow.
         Mutant::OutdatedHeartbeat => Faults {
-            spurious_fencing: true,
+            refusals: true,
             losses: true,
             ..none
         },

@@ -27,21 +27,17 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let help = "Stream time of the task, since the epoch.";
     families.push(gauge("task_stream_time", "seconds", help, |s| Some(MetricValue::Real(*s))).to_family(&stream_times));
 
-    let waits = report
-        .tasks
-        .iter()
-        .filter_map(|task| task.blocked.as_ref())
-        .map(|wait| {
-            let writer = wait.writer.clone().unwrap_or_default();
-            (
-                vec![
-                    ("task", wait.task.clone()),
-                    ("topic", wait.topic.clone()),
-                    ("writer", writer),
-                ],
-                wait,
-            )
-        });
+    let waits = report.tasks.iter().filter_map(|task| task.holdup.as_ref()).map(|wait| {
+        let writer = wait.writer.clone().unwrap_or_default();
+        (
+            vec![
+                ("task", wait.task.clone()),
+                ("topic", wait.topic.clone()),
+                ("writer", writer),
+            ],
+            wait,
+        )
+    });
     let waits: Vec<(Labels, &BlockedTask)> = waits.collect();
     let help = "Records that wait for the slowest writer of an ordered topic.";
     families.push(gauge("task_held", "records", help, |h: &BlockedTask| integer(h.records)).to_family(&waits));

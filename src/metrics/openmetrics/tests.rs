@@ -115,7 +115,7 @@ fn report() -> MetricsReport {
         end_to_end_latency: samples.histogram(),
     };
     let task = TaskReport {
-        blocked: Some({
+        holdup: Some({
             let mut wait = crate::metrics::BlockedTask::default();
             wait.task = "1_3".into();
             wait.topic = "words".into();

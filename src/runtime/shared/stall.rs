@@ -33,7 +33,7 @@ pub struct Stall {
     /// The partitions that cannot be read, the longest failure first.
     pub unreadable: Vec<UnreadablePartition>,
     /// The tasks that wait for a stalled upstream task of an ordered repartition topic, the longest wait first.
-    pub blocked_tasks: Vec<BlockedTask>,
+    pub holdups: Vec<BlockedTask>,
     /// Describes the source or sink that has made no progress.
     connector: Option<String>,
 }
@@ -50,7 +50,7 @@ impl Stall {
             lasting,
             waits_for,
             unreadable: Vec::new(),
-            blocked_tasks: Vec::new(),
+            holdups: Vec::new(),
             connector: None,
         }
     }
@@ -84,7 +84,7 @@ impl Stall {
         blocked.retain(|wait| wait.lasting > STALL_THRESHOLD);
         blocked.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
         let mut stall = other.or_else(|| Some(Self::new(blocked.first()?.lasting, WRITER)))?;
-        stall.blocked_tasks = blocked;
+        stall.holdups = blocked;
         Some(stall)
     }
 
@@ -121,7 +121,7 @@ impl fmt::Display for Stall {
                 self.waits_for
             );
         }
-        if let Some(longest) = self.blocked_tasks.first() {
+        if let Some(longest) = self.holdups.first() {
             write!(f, "{longest}{}", if self.waits_for == WRITER { "" } else { "; " })?;
         }
         if self.blocks_commits() {

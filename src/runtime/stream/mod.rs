@@ -422,7 +422,7 @@ fn may_reopen(error: &Error) -> bool {
     let failed = matches!(
         error.state_error(),
         Some(
-            StateError::Corrupt { .. }
+            StateError::Damaged { .. }
                 | StateError::MalformedRow { .. }
                 | StateError::Poisoned
                 | StateError::Database(_)

@@ -35,13 +35,13 @@ pub struct Faults {
     /// State is flushed to disk in the background at random times.
     pub flushes: bool,
     /// State files become corrupt, while an instance runs or at start-up.
-    pub corruption: bool,
+    pub damage: bool,
     /// A kill, after which the state directory reverts to an older copy.
     pub rollbacks: bool,
     /// Another producer briefly takes over one of the application's transactional IDs.
     pub strangers: bool,
     /// The cluster spuriously reports that a client was fenced.
-    pub spurious_fencing: bool,
+    pub refusals: bool,
     /// Topics are compacted, and old records expire.
     pub compactions: bool,
 }
@@ -63,10 +63,10 @@ impl Faults {
             leaps: true,
             disk_errors: true,
             flushes: true,
-            corruption: true,
+            damage: true,
             rollbacks: true,
             strangers: true,
-            spurious_fencing: true,
+            refusals: true,
             compactions: true,
         }
     }
@@ -99,10 +99,10 @@ impl Faults {
             leaps: keep(self.leaps),
             disk_errors: keep(self.disk_errors),
             flushes: keep(self.flushes),
-            corruption: keep(self.corruption),
+            damage: keep(self.damage),
             rollbacks: keep(self.rollbacks),
             strangers: keep(self.strangers),
-            spurious_fencing: keep(self.spurious_fencing),
+            refusals: keep(self.refusals),
             compactions: keep(self.compactions),
         }
     }

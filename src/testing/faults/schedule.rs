@@ -42,7 +42,7 @@ pub(crate) fn kinds(faults: Faults) -> Vec<FaultKind> {
         (faults.disk_errors, FaultKind::DiskError, 2),
         (faults.kills, FaultKind::KillAll, 1),
         (faults.flushes, FaultKind::Flush, 3),
-        (faults.corruption, FaultKind::Corrupt, 1),
+        (faults.damage, FaultKind::Corrupt, 1),
         (faults.rollbacks, FaultKind::RollBack, 2),
         (faults.strangers, FaultKind::ForeignProducer, 1),
         (faults.compactions, FaultKind::Compact, 1),

@@ -187,7 +187,7 @@ impl MemoryDisk {
 }
 
 fn corruption_error(task: &str) -> StateError {
-    StateError::Corrupt {
+    StateError::Damaged {
         path: task.into(),
         message: "injected: the files cannot be read".into(),
     }

@@ -17,7 +17,7 @@ const MISSING: &str = "No such file or directory";
 /// Classifies RocksDB's `message`. `is_io` is whether RocksDB reports it as an I/O error.
 pub(crate) fn classify_open_error(path: &Path, is_io: bool, message: &str) -> StateError {
     let path = path.to_owned();
-    let corrupt = StateError::Corrupt {
+    let corrupt = StateError::Damaged {
         path: path.clone(),
         message: message.to_owned(),
     };
@@ -58,7 +58,7 @@ mod tests {
             StateError::Locked { .. } => "locked",
             StateError::ReadOnly { .. } => "read-only",
             StateError::Io { .. } => "machine",
-            StateError::Corrupt { .. } => "corrupt",
+            StateError::Damaged { .. } => "corrupt",
             _ => "other",
         }
     }

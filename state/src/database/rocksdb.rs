@@ -258,7 +258,7 @@ impl RocksDatabase {
     }
 
     fn corruption(&self, message: &str) -> StateError {
-        StateError::Corrupt {
+        StateError::Damaged {
             path: self.path.clone(),
             message: message.to_owned(),
         }

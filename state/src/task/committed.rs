@@ -54,7 +54,7 @@ impl StateEngine {
     /// Opens the task's database with these stores.
     ///
     /// # Errors
-    /// Returns [`StateError::Locked`] if the task is already open. Returns [`StateError::Corrupt`] if its files are not
+    /// Returns [`StateError::Locked`] if the task is already open. Returns [`StateError::Damaged`] if its files are not
     /// readable. In that case, call [`wipe_task`](Self::wipe_task) to start with empty state.
     pub fn open_task(&self, task: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
         let lock = self.lock(task, self.uses_disk(specs))?;

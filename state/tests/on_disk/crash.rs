@@ -83,7 +83,7 @@ fn corrupt_files_are_reported_and_wiping_recovers() {
             panic!("corrupt {corrupt_file} was not detected")
         };
         assert!(
-            matches!(&error, StateError::Corrupt { path, .. } if path.ends_with("0_0")),
+            matches!(&error, StateError::Damaged { path, .. } if path.ends_with("0_0")),
             "{corrupt_file}: {error}"
         );
         assert!(error.to_string().contains("wipe"), "{error}");

@@ -72,7 +72,7 @@ async fn until_waiting_for(reader: &KafkaStreams, application: &str) {
             .report()
             .tasks
             .into_iter()
-            .filter_map(|task| task.blocked)
+            .filter_map(|task| task.holdup)
     };
     let is_named =
         || blocked_tasks().any(|task| task.application.as_deref() == Some(application) && task.lasting > seconds(2));
@@ -262,7 +262,7 @@ fn assert_holds_few(reader: &KafkaStreams) {
     let tasks = reader.metrics_handle().report().tasks;
     let held: u64 = tasks
         .iter()
-        .filter_map(|task| Some(task.blocked.as_ref()?.records))
+        .filter_map(|task| Some(task.holdup.as_ref()?.records))
         .sum();
     assert!((1_000..10_000).contains(&held), "{held} records are held");
 }

@@ -38,6 +38,9 @@ const TERMS: [(&str, &str); 24] = [
     ("refusal", "rejection"),
 ];
 
+/// Public fields and variants. Users would gain nothing if their programs broke for a better word.
+const PUBLIC_NAMES: [&str; 5] = ["Damaged", "damage", "holdup", "holdups", "refusals"];
+
 const EXEMPT_FILES: [&str; 2] = ["CHANGELOG.md", "xtask/src/tidy/glossary.rs"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
@@ -126,7 +129,7 @@ fn words(line: &str, is_rust: bool, is_test: bool) -> Vec<String> {
 
 /// Appends the words of each identifier.
 fn push_code(text: &mut String, code: &str) {
-    for identifier in identifiers(code) {
+    for identifier in identifiers(code).filter(|name| !PUBLIC_NAMES.contains(name)) {
         for c in identifier.chars() {
             if c.is_uppercase() && text.ends_with(char::is_lowercase) {
                 text.push(' ');

@@ -70,7 +70,7 @@ pub(super) fn verify(directory: &Path) -> Result<()> {
     if saved_name != name || bytes.get(..length).map(crc32c::crc32c) == Some(checksum) {
         return Ok(());
     }
-    Err(StateError::Corrupt {
+    Err(StateError::Damaged {
         path: directory.to_owned(),
         message: format!("{name} does not match its checksum"),
     })
