@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-pub(crate) use millstream_core::clock::{Now, before, millis};
+pub(crate) use millstream_core::internal::clock::{Now, before, millis};
 
-use crate::cluster::{Cluster, Throttling};
+use crate::cluster::{Cluster, internal::Throttling};
 
 /// The system's monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use crate::{
     MetricsHandle,
     client::Progress,
     clock::{Clock, ends_in_time},
-    cluster::{Stopwatch, Throttling},
+    cluster::internal::{Stopwatch, Throttling},
     config::StreamsConfig,
     connect::status::Role,
     dsl::{store::Queryable, topology::Topology, window::Windowed},

@@ -76,51 +76,37 @@ mod clock;
 pub mod cluster;
 pub mod config;
 pub mod connect;
+pub mod dsl;
 mod handle;
 mod hosting;
 #[cfg(feature = "http")]
 pub mod http;
+/// For the other crates of Millstream. It is no API, and changes with any release.
+#[doc(hidden)]
+pub mod internal;
 #[cfg(doctest)]
 mod manual;
 pub mod metrics;
 pub mod queries;
 pub mod replay;
 mod runtime;
+pub mod state;
 mod streams;
 pub mod testing;
 pub mod versions;
 
-#[doc(hidden)]
-pub use application_scope::current_application_id;
-/// For other crates of this project that use AWS.
-#[cfg(feature = "msk-iam")]
-#[doc(hidden)]
-pub use cluster::connection::aws_context;
-/// For other crates of this project that use TLS.
-#[doc(hidden)]
-pub use cluster::connection::crypto_provider;
 pub use cluster::kafka::Client;
 pub use config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChanges};
 pub use error::{Error, ErrorKind, Result};
 pub use handle::StreamsHandle;
 pub use metrics::{MetricsHandle, MetricsSnapshot};
-use millstream_cluster::{failpoint, log_throttle};
+use millstream_cluster::internal::{failpoint, log_throttle};
 #[doc(inline)]
 pub use millstream_core::error;
-#[doc(hidden)]
-pub use millstream_core::membership;
-use millstream_core::{assignor, commit, mutants, restore, task};
-pub use millstream_dsl as dsl;
+use millstream_core::internal::{assignor, commit, membership, mutants, restore, task};
 pub use millstream_dsl::json_serde;
-pub use millstream_state as state;
-/// For the command-line tool.
-#[doc(hidden)]
-pub use runtime::io::scan::{BlockingScan, ScanBatch};
 pub use runtime::{DeploymentPlan, Stall, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
-/// For the command-line tool.
-#[doc(hidden)]
-pub use task::order::{is_marker, unstamped};
 #[doc(inline)]
 pub use task::partition_of;
 

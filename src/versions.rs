@@ -104,7 +104,7 @@ impl Promotion {
     /// `TopologyChanged` gives the cause of a rejection; the roles are then unchanged. After `Timeout`, the promotion continues.
     pub fn run(&self, cluster: &dyn Cluster) -> Result<Promoted> {
         Ok(
-            internal::run(self, cluster)?.map_or_else(Promoted::default, |outcome| Promoted {
+            commands::run(self, cluster)?.map_or_else(Promoted::default, |outcome| Promoted {
                 clock: Some(outcome.clock),
                 in_doubt: outcome.in_doubt(),
                 caveats: outcome.findings.iter().map(ToString::to_string).collect(),
@@ -120,8 +120,7 @@ fn block_on<T>(cluster: &dyn Cluster, code: impl AsyncFnOnce(&Timer) -> Result<T
 }
 
 /// For the command-line tool and the tests. Not a stable interface.
-#[doc(hidden)]
-pub mod internal {
+pub(crate) mod commands {
     use super::{Clock, Cluster, Promotion, Result, block_on};
     pub use crate::assignor::Instructions;
     use crate::runtime::versions::command;

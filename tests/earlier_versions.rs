@@ -17,11 +17,9 @@ use std::{
 
 use millstream::{
     KafkaStreams,
-    cluster::{
-        Cluster, GroupIdentity, GroupRequest, GroupResponse, Isolation, NoopWaker, OffsetToCommit, TopicPartition,
-        memory::MemoryCluster,
-    },
+    cluster::{Cluster, Isolation, OffsetToCommit, TopicPartition, memory::MemoryCluster},
     dsl::{engine::RawRecord, prelude::*, topology::Topology},
+    internal::cluster::{GroupIdentity, GroupRequest, GroupResponse, NoopWaker},
 };
 use serde_json::{Value, json};
 use support::{RawWriter, TIMEOUT, close, cluster_with, start_app, visit_partition};

@@ -7,8 +7,9 @@ mod support;
 use std::{collections::BTreeMap, path::Path};
 
 use millstream::{
+    internal::Stage,
     prelude::*,
-    testing::{Faults, Run, Simulator, Stage},
+    testing::{Faults, Run, Simulator},
 };
 use support::{RawWriter, caught_up_app, close};
 

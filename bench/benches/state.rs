@@ -8,9 +8,9 @@ use std::rc::Rc;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use millstream::dsl::serde::TimeWindowedSerde;
 use millstream::prelude::{I64Serde, Serde, StringSerde, Window, Windowed, json};
-use millstream::state::{
-    Headers, LoggedHeaders, NoChangelog, RecordContext, STATE_MEMORY_BYTES, StateEngine, StoreBackend, StoreIndex,
-    StoreKind, StoreSpec, TaskState,
+use millstream::{
+    internal::state::{LoggedHeaders, NoChangelog, RecordContext, STATE_MEMORY_BYTES, StoreIndex, TaskState},
+    state::{Headers, StateEngine, StoreBackend, StoreKind, StoreSpec},
 };
 use tempfile::TempDir;
 

@@ -5,12 +5,14 @@ use std::{
     time::Duration,
 };
 
-use millstream::cluster::{
-    Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, Throttling, TopicPartition,
-    TopologyDescription,
-    codes::{UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
+use millstream::internal::versions::VersionMarks;
+use millstream::{
+    cluster::{Admin, Cluster, ErrorClass, GroupAdmin, GroupMembers, Isolation, OffsetToCommit, TopicPartition},
+    internal::cluster::{
+        Throttling, TopologyDescription,
+        codes::{UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
+    },
 };
-use millstream::versions::internal::VersionMarks;
 
 use crate::{
     failure::{Exit, Failure, Result},

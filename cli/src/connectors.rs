@@ -7,10 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream::{
     client::ClusterExt,
     cluster::{Cluster, StartOffset},
-    dsl::{
-        prelude::{BytesSerde, OptionSerde},
-        topology::HistoryPlan,
-    },
+    dsl::prelude::{BytesSerde, OptionSerde},
+    internal::dsl::HistoryPlan,
 };
 
 use crate::{

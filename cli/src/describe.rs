@@ -1,8 +1,11 @@
 //! The `describe` command, which shows an application's group, members and topics.
 use std::collections::BTreeMap;
 
-use millstream::cluster::{Cluster, GroupKind, GroupMember, SubtopologyDescription, TaskId};
-use millstream::versions::internal::Instructions;
+use millstream::internal::versions::Instructions;
+use millstream::{
+    cluster::{Cluster, GroupKind, GroupMember, TaskId},
+    internal::cluster::SubtopologyDescription,
+};
 use serde_json::{Value, json};
 
 use crate::{

@@ -1,7 +1,10 @@
 //! Error messages and exit codes.
 use std::{fmt, io};
 
-use millstream::cluster::{ClusterError, ErrorClass, codes::UNSUPPORTED_VERSION};
+use millstream::{
+    cluster::{ClusterError, ErrorClass},
+    internal::cluster::codes::UNSUPPORTED_VERSION,
+};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Failure>;
 

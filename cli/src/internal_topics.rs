@@ -1,7 +1,7 @@
 //! Recognizes the internal topics of an application by their names.
-use millstream::{
-    dsl::topology::{HistoryPlan, manifest},
-    versions::internal::{journal_topic, results_topic, rows_topic},
+use millstream::internal::{
+    dsl::{HistoryPlan, manifest},
+    versions::{journal_topic, results_topic, rows_topic},
 };
 
 /// Returns whether the name is that of a changelog, repartition, foreign-key subscription, history, positions,

@@ -1,4 +1,6 @@
 //! The commands of the `millstream` tool. Each works on any [`Cluster`], including the in-process one.
+//! They exist for the program and its tests, and are no API.
+#![doc(hidden)]
 #![forbid(unsafe_code)]
 mod admin;
 mod arguments;

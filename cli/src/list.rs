@@ -3,9 +3,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use millstream::{
-    cluster::{Cluster, GroupKind, codes::UNSTABLE_OFFSET_COMMIT},
-    dsl::topology::manifest,
-    versions::internal::versions_topic,
+    cluster::{Cluster, GroupKind},
+    internal::{cluster::codes::UNSTABLE_OFFSET_COMMIT, dsl::manifest, versions::versions_topic},
 };
 use serde_json::{Value, json};
 

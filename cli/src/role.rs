@@ -6,7 +6,7 @@ use std::{
 
 use millstream::{
     cluster::{Cluster, OffsetToCommit},
-    versions::internal::{self, Service, VersionMarks},
+    internal::versions::{self, Service, VersionMarks},
 };
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ impl Role {
         {
             return Ok(None);
         }
-        let (service, id) = (internal::service(cluster, id).map_err(failure)?, id.to_owned());
+        let (service, id) = (versions::service(cluster, id).map_err(failure)?, id.to_owned());
         Ok(service.versions.contains_key(&id).then_some(Self {
             id,
             service,
@@ -56,7 +56,7 @@ impl Role {
             Err(failure) if failure.exit == Exit::Forbidden => return Ok(()),
             targets => targets?,
         };
-        let processed = |o: &OffsetToCommit| internal::processed_below(o.offset, &o.metadata);
+        let processed = |o: &OffsetToCommit| versions::processed_below(o.offset, &o.metadata);
         targets.retain(|target| version.program.sources.contains(&*target.partition.topic));
         let began = Instant::now();
         self.has_caught_up = loop {
@@ -64,7 +64,7 @@ impl Role {
             let has_reached = |target: &OffsetToCommit| {
                 (own.committed.get(&target.partition)).is_some_and(|o| {
                     // With a longer `sort_within`, the follower holds records that the live version has processed.
-                    let read = internal::read_below(o.offset, &o.metadata);
+                    let read = versions::read_below(o.offset, &o.metadata);
                     VersionMarks::of_offset(&o.metadata).has_position() && read >= processed(target)
                 })
             };

@@ -1,5 +1,8 @@
 //! Finds the records that a topic would reject, without sending them.
-use millstream::cluster::{Cluster, ErrorClass, Producer, ProducerConfig, ProducerRecord, RecordSize, TopicHandle};
+use millstream::{
+    cluster::{Cluster, ErrorClass},
+    internal::cluster::{Producer, ProducerConfig, ProducerRecord, RecordSize, TopicHandle},
+};
 
 use crate::{
     admin::{CLIENT_ID, REQUEST_TIMEOUT},

@@ -9,10 +9,8 @@ use clap::{Args, ValueEnum};
 use millstream::{
     ErrorKind,
     cluster::{Cluster, ClusterError},
-    versions::{
-        InDoubt, Promotion,
-        internal::{self, Outcome, Program, RowCounts, Service, Switch, Verdict},
-    },
+    internal::versions::{self, Outcome, Program, RowCounts, Service, Switch, Verdict},
+    versions::{InDoubt, Promotion},
 };
 use serde_json::json;
 
@@ -40,7 +38,7 @@ pub(crate) fn failure(error: millstream::Error) -> Failure {
 
 /// Reads the service of a version.
 pub(crate) fn service(cluster: &dyn Cluster, id: &str) -> Result<Service> {
-    let service = internal::service(cluster, id).map_err(failure)?;
+    let service = versions::service(cluster, id).map_err(failure)?;
     let message = format!(
         "{} has never started with a journal: check its ID and --bootstrap",
         escape(id)
@@ -100,13 +98,13 @@ impl Promote {
         if self.accept_doubt {
             promotion = promotion.accept_doubt();
         }
-        let Some(switch) = internal::plan(&promotion, service.clone()).map_err(failure)? else {
+        let Some(switch) = versions::plan(&promotion, service.clone()).map_err(failure)? else {
             return terminal.print(|| format!("{id} is live already\n"), || json!({"live": id}));
         };
         if !confirm(terminal, &describe(&service, &switch), (self.dry_run, self.yes))? {
             return Ok(());
         }
-        let outcome = internal::run(&promotion, cluster).map_err(failure)?;
+        let outcome = versions::run(&promotion, cluster).map_err(failure)?;
         let Some(outcome) = outcome else {
             return terminal.print(|| format!("{id} is live already\n"), || json!({"live": id}));
         };
@@ -266,7 +264,7 @@ impl Retire {
         if !confirm(terminal, &plan, (self.dry_run, self.yes))? {
             return Ok(());
         }
-        internal::retire(cluster, id).map_err(failure)?;
+        versions::retire(cluster, id).map_err(failure)?;
         let args = Reset {
             topic_from: Vec::new(),
             application: id.clone(),

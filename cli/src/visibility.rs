@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use indicatif::ProgressBar;
 use millstream::{
     cluster::{Cluster, OffsetToCommit},
-    dsl::topology::manifest::{self, Manifest},
+    internal::dsl::manifest::{self, Manifest},
 };
 
 use crate::{

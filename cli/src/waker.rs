@@ -4,7 +4,7 @@ use std::{
     thread::{self, Thread},
 };
 
-use millstream::cluster::Waker;
+use millstream::internal::cluster::Waker;
 
 /// Wakes the thread that created it.
 pub(crate) struct ThreadWaker(Thread);

@@ -36,7 +36,8 @@ impl TlsFiles {
 
     /// Returns a configuration that verifies the server's certificate and host name.
     pub(crate) fn client_config(&self) -> Result<Arc<ClientConfig>, ConnectError> {
-        let provider = millstream::crypto_provider().map_err(|error| ConnectError::fatal(error.to_string()))?;
+        let provider =
+            millstream::internal::crypto_provider().map_err(|error| ConnectError::fatal(error.to_string()))?;
         let failed = |error: rustls::Error| ConnectError::fatal(format!("cannot set up TLS: {error}"));
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(failed)?.with_root_certificates(self.roots()?);

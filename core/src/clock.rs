@@ -17,7 +17,6 @@ pub fn before(wall_ms: i64, age: Duration) -> i64 {
 }
 
 /// Returns the whole milliseconds of a duration, at most `i64::MAX`.
-#[doc(hidden)]
 pub fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }

@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc};
 use crate::{
     cluster::{
         ClusterError, ErrorClass,
-        codes::{NO_STREAMS_GROUPS_ADVICE, UNSUPPORTED_VERSION},
+        internal::codes::{NO_STREAMS_GROUPS_ADVICE, UNSUPPORTED_VERSION},
     },
     state::StateError,
 };

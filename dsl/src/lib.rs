@@ -7,9 +7,11 @@
 #![warn(missing_debug_implementations)]
 pub mod driver;
 pub mod engine;
-#[doc(hidden)]
-pub mod fnv;
+mod fnv;
 pub mod grouped;
+/// For the other crates of Millstream. It is no API, and changes with any release.
+#[doc(hidden)]
+pub mod internal;
 pub mod operators;
 pub mod options;
 pub mod processor;
@@ -17,13 +19,9 @@ pub mod serde;
 pub mod store;
 pub mod stream;
 pub mod table;
-#[doc(hidden)]
-pub mod testing;
+mod testing;
 pub mod topology;
 pub mod window;
-
-#[doc(hidden)]
-pub use millstream_record::opaque_debug;
 
 /// Common imports for writing a topology.
 pub mod prelude {

@@ -4,7 +4,8 @@ mod support;
 use std::{cell::Cell, error::Error, rc::Rc};
 
 use millstream_dsl::{
-    engine::{Collector, CollectorError, OutgoingRecord, RawHeaders, RawRecord, SinkTopic, SourceIndex},
+    engine::{RawHeaders, RawRecord},
+    internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, SourceIndex},
     prelude::*,
 };
 

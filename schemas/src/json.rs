@@ -79,7 +79,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Json<T> {
         self.serde.deserialize(payload)
     }
     fn json(&self, value: &T) -> Option<String> {
-        serde_json::to_string(&millstream::dsl::serde::sorted(value)).ok()
+        serde_json::to_string(&millstream::internal::dsl::sorted(value)).ok()
     }
     fn typed(&self, text: &str) -> Result<T, SerdeError> {
         self.serde.parse_text(text)

@@ -132,7 +132,7 @@ pub struct SchemaSerde<F: Format> {
     /// The subject of the first topic that the serde read.
     input_subject: OnceLock<String>,
 }
-millstream::dsl::opaque_debug!(SchemaSerde<F: Format>);
+millstream::internal::dsl::opaque_debug!(SchemaSerde<F: Format>);
 
 type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 
@@ -282,7 +282,7 @@ impl<F: Format> SchemaSerde<F> {
         let application = self.registry.settings().application_id.clone();
         let default_subject = match (
             &self.state_subject,
-            application.or_else(millstream::current_application_id),
+            application.or_else(millstream::internal::current_application_id),
         ) {
             (Some(subject), _) => return self.resolve(subject, source, false),
             (_, Some(application)) => format!("{application}-{name}-state"),

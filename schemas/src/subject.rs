@@ -40,5 +40,8 @@ pub(crate) fn in_context_of(parent: &str, subject: &str) -> String {
 
 /// Returns a state subject that contains a hash of the schema, so that different schemas never conflict in it.
 pub(crate) fn subject_of_content(name: &str, schema: &str) -> String {
-    format!("millstream-{:016x}-{name}-state", millstream::dsl::fnv::hash64(schema))
+    format!(
+        "millstream-{:016x}-{name}-state",
+        millstream::internal::dsl::fnv::hash64(schema)
+    )
 }

@@ -33,7 +33,7 @@ pub use self::{
     writer::Writer,
 };
 use crate::{
-    cluster::{Admin, Cluster, StartOffset, TopicInfo, codes::THROTTLING_QUOTA_EXCEEDED},
+    cluster::{Admin, Cluster, StartOffset, TopicInfo, internal::codes::THROTTLING_QUOTA_EXCEEDED},
     dsl::serde::{DefaultSerde, IntoSerde, Serde, SerdeContext},
     error::{Error, ErrorKind, Result},
 };

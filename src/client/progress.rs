@@ -12,7 +12,10 @@ use std::{
 use super::{POLL_INTERVAL, TIMEOUT, markers::MarkerReader, timeout_error};
 use crate::{
     clock::before,
-    cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition},
+    cluster::{
+        Admin, Cluster, Isolation, OffsetToCommit, TopicPartition,
+        internal::{GroupClient, GroupRequest, GroupResponse},
+    },
     dsl::{prelude::OffsetReset, topology::Topology},
     error::Result,
     runtime::{
@@ -79,6 +82,7 @@ impl Progress {
             for (source, reset) in sources.filter(|(source, _)| !source.is_pattern()) {
                 topics.insert(source.full_name(application_id), subtopology.id);
                 let history = topology
+                    .plan()
                     .history_plan()
                     .topic_of(application_id, &source.full_name(application_id));
                 topics.extend(history.map(|topic| (topic, subtopology.id)));
@@ -90,14 +94,17 @@ impl Progress {
         for (topic, reset) in &resets {
             start_offsets.extend(start_offsets_of(admin, topic, *reset, now_ms)?);
         }
-        let timed_inputs = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
+        let timed_inputs = topology
+            .subtopologies()
+            .iter()
+            .filter(|s| topology.plan().has_clocks(s));
         let timed_inputs =
             timed_inputs.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
         Ok(Self {
             timed_inputs: timed_inputs.collect(),
             inherited: resets
                 .into_keys()
-                .filter(|topic| topology.inherited_since(topic).is_some())
+                .filter(|topic| topology.plan().inherited_since(topic).is_some())
                 .collect(),
             cluster,
             application_id: application_id.to_owned(),

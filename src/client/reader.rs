@@ -6,7 +6,7 @@ use std::{
 
 use super::{TIMEOUT, decode, timeout_error, unknown_topic_error};
 use crate::{
-    cluster::{Admin, Cluster, Isolation, StartOffset, Throttling, TopicPartition},
+    cluster::{Admin, Cluster, Isolation, StartOffset, TopicPartition, internal::Throttling},
     dsl::{
         engine::RawRecord,
         prelude::Headers,
@@ -48,7 +48,7 @@ pub struct Reader<K, V> {
     value: SharedSerde<V>,
     fetched_records: VecDeque<ReceivedRecord<K, V>>,
 }
-millstream_dsl::opaque_debug!(Reader<K, V>);
+millstream_dsl::internal::opaque_debug!(Reader<K, V>);
 
 impl<K, V> Reader<K, V> {
     pub(super) fn open<C: Cluster + ?Sized>(

@@ -3,7 +3,10 @@ use std::{sync::Arc, time::Duration};
 
 use super::{POLL_INTERVAL, TIMEOUT, timeout_error, unknown_topic_error};
 use crate::{
-    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Sent, Step, Throttling, TopicHandle},
+    cluster::{
+        Cluster,
+        internal::{Producer, ProducerConfig, ProducerRecord, Sent, Step, Throttling, TopicHandle},
+    },
     dsl::{
         prelude::Headers,
         serde::{Serde, SerdeContext, SharedSerde},
@@ -31,7 +34,7 @@ pub struct Writer<K, V> {
     buffers: (Vec<u8>, Vec<u8>),
     in_flight: bool,
 }
-millstream_dsl::opaque_debug!(Writer < K, V > { topic });
+millstream_dsl::internal::opaque_debug!(Writer < K, V > { topic });
 
 impl<K, V> Writer<K, V> {
     pub(super) fn open<C: Cluster + ?Sized>(

@@ -51,7 +51,7 @@ impl StreamsConfig {
         self.memory
             .state
             .or_else(rest)
-            .unwrap_or(crate::state::STATE_MEMORY_BYTES)
+            .unwrap_or(crate::state::internal::STATE_MEMORY_BYTES)
     }
 
     /// Returns the number of consumers: one per stream thread, and one for restoration.

@@ -709,7 +709,7 @@ impl StreamsConfig {
     /// Applies the defaults that a topology implies. The settings must then be validated again.
     pub(crate) fn adapt_to(&mut self, topology: &crate::dsl::topology::Topology) {
         self.group.is_exact = topology.event_time().is_exact();
-        self.group.is_service = self.group.is_exact && topology.has_requests();
+        self.group.is_service = self.group.is_exact && topology.plan().has_requests();
     }
 
     fn effective_guarantee(&self) -> ProcessingGuarantee {
@@ -733,7 +733,7 @@ impl StreamsConfig {
     }
 
     pub(crate) fn reports_progress(&self, topology: &crate::dsl::topology::Topology) -> bool {
-        self.exactly_once() && self.order_limits.uses_progress_topic && !topology.order_plan().lanes.is_empty()
+        self.exactly_once() && self.order_limits.uses_progress_topic && !topology.plan().order_plan().lanes.is_empty()
     }
 
     pub(crate) fn exactly_once(&self) -> bool {

@@ -25,7 +25,7 @@ pub struct SourceOptions {
     pub(crate) dead_letter_topic: Option<String>,
     pub(crate) max_lag: Option<u64>,
 }
-millstream_dsl::opaque_debug!(SourceOptions { name });
+millstream_dsl::internal::opaque_debug!(SourceOptions { name });
 
 impl SourceOptions {
     /// Creates the default options for an adapter.
@@ -173,7 +173,7 @@ pub struct SinkOptions {
     pub(crate) max_connections: usize,
     pub(crate) pauses_on_failure: Option<bool>,
 }
-millstream_dsl::opaque_debug!(SinkOptions { name });
+millstream_dsl::internal::opaque_debug!(SinkOptions { name });
 
 impl SinkOptions {
     /// Creates the default options for an adapter.

@@ -101,4 +101,4 @@ pub struct SinkRecord {
     /// The headers.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
-millstream_dsl::opaque_debug!(SinkRecord { offset, timestamp });
+millstream_dsl::internal::opaque_debug!(SinkRecord { offset, timestamp });

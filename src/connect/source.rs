@@ -92,7 +92,7 @@ pub struct Batch {
     /// From 3, a batch that cannot be written stalls the source instead of stopping the instance.
     pub redeliveries: u32,
 }
-millstream_dsl::opaque_debug!(Batch { caught_up, backlog });
+millstream_dsl::internal::opaque_debug!(Batch { caught_up, backlog });
 
 /// A message of another system. Start from the default, and set its fields.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -114,4 +114,4 @@ pub struct Message {
     /// Why the adapter could not convert the message, which makes it invalid. The text must not quote the message.
     pub error: Option<String>,
 }
-millstream_dsl::opaque_debug!(Message { timestamp });
+millstream_dsl::internal::opaque_debug!(Message { timestamp });

@@ -8,7 +8,7 @@
 //! settled, and each has then completed another heartbeat without a change. A single member only has to settle.
 use std::collections::BTreeMap;
 
-use crate::cluster::{TaskId, TaskLists};
+use crate::cluster::{TaskId, internal::TaskLists};
 
 /// Counts the heartbeats of one member.
 #[derive(Clone, Copy, Debug, Default)]

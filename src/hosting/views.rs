@@ -6,7 +6,7 @@ use std::{
 
 use crate::{
     cluster::TaskId,
-    state::{CommittedView, StoreSize},
+    state::internal::{CommittedView, StoreSize},
 };
 
 /// Whether this instance has a task as an active task or as a standby replica.

@@ -23,7 +23,7 @@ use super::{json, reply::json_text};
 use crate::{
     client::{RequestError, Requester},
     dsl::{
-        operators::request_headers::TRACE,
+        internal::request_headers::TRACE,
         serde::{RowText, SerdeError, SharedSerde},
         store::StoreSerdes,
     },

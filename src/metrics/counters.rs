@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::registry::Registry;
-use crate::dsl::engine::{DisorderLog, TaskGraph};
+use crate::dsl::internal::{DisorderLog, TaskGraph};
 
 /// The instance-wide counters, which are updated per batch and never per record.
 #[derive(Debug, Default)]

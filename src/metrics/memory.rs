@@ -1,6 +1,6 @@
 //! The memory usage and limits of the state.
 
-use crate::{config::StreamsConfig, state::row_cache_bytes};
+use crate::{config::StreamsConfig, state::internal::row_cache_bytes};
 
 /// The memory usage and limits of an instance's state, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

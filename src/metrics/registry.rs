@@ -10,7 +10,7 @@ use super::{
     stores::RestoreProgress,
     thread::{ThreadCell, ThreadSnapshot},
 };
-use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::Views};
+use crate::{cluster::internal::ReadFailures, dsl::engine::DroppedRecords, hosting::views::Views};
 
 /// All metrics other than the instance-wide counters.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Registry {
     pub(crate) limits: OnceLock<MemoryReport>,
     /// The read views of the local tasks, which report the sizes of their stores.
     pub(crate) views: OnceLock<Arc<Views>>,
-    pub(crate) calls: OnceLock<Arc<crate::dsl::engine::calls::CallRuntime>>,
+    pub(crate) calls: OnceLock<Arc<crate::dsl::internal::calls::CallRuntime>>,
 }
 
 impl Registry {

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc, sync::Mutex, time::Duration};
 
 use super::{registry::lock, report::StoreReport};
 use crate::{
-    cluster::Consumer,
+    cluster::internal::Consumer,
     restore::{RestoringTask, StoreStanding},
-    state::StoreIndex,
+    state::internal::StoreIndex,
 };
 
 /// The progress of every store that is or was restored on this instance.

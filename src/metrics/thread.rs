@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Consumer, TaskId, TopicPartition},
+    cluster::{TaskId, TopicPartition, internal::Consumer},
     config::StreamsConfig,
     dsl::engine::DroppedRecords,
     task::{
@@ -201,7 +201,7 @@ impl MetricsRecorder {
             task_snapshot.update(task, consumer, now.wall_ms);
             task_snapshot.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
             task_snapshot.paused_for = task
-                .and_then(|task| task.pause.duration(now.elapsed))
+                .and_then(|task| task.pause().duration(now.elapsed))
                 .unwrap_or_default();
             snapshot.tasks.insert(id, task_snapshot);
         }

@@ -10,7 +10,7 @@ use super::counters::Metrics;
 use crate::{
     cluster::TaskId,
     config::StreamsConfig,
-    dsl::{engine::Held, topology::Topology},
+    dsl::{internal::Held, topology::Topology},
     task::{
         task_name,
         waits::{Cause, Unchanged, Wait},

@@ -8,9 +8,9 @@ use super::{
     source::Source,
 };
 use crate::{
-    dsl::topology::{Assemble, AssembleError},
+    dsl::internal::{Assemble, AssembleError},
     error::{Error, ErrorKind, Result},
-    state::{CommittedStore, KeyValueStore},
+    state::internal::{CommittedStore, KeyValueStore},
 };
 
 /// One partition of a store whose values are assembled from several rows.
@@ -40,7 +40,7 @@ impl Assembled {
             return None;
         };
         Some(Self {
-            assembler: source.queries.topology.assembler(&source.store)?,
+            assembler: source.queries.topology.plan().assembler(&source.store)?,
             source: source.clone(),
             rows: rows.clone(),
         })

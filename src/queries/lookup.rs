@@ -1,7 +1,7 @@
 //! Key lookups on serialized rows, shared by local and remote queries.
 use crate::{
     dsl::store::QueryKey,
-    state::{CommittedStore, Result},
+    state::{Result, internal::CommittedStore},
 };
 
 /// The kind of a key lookup. Times are milliseconds since the epoch.
@@ -80,7 +80,7 @@ pub(super) fn new_row(from_ms: i64, to_ms: Option<i64>, value: Vec<u8>) -> Found
     FoundRow { from_ms, to_ms, value }
 }
 
-fn versions(rows: impl IntoIterator<Item = crate::state::VersionedRow>) -> Vec<FoundRow> {
-    let row = |row: crate::state::VersionedRow| new_row(row.valid_from, row.valid_to, row.value.to_vec());
+fn versions(rows: impl IntoIterator<Item = crate::state::internal::VersionedRow>) -> Vec<FoundRow> {
+    let row = |row: crate::state::internal::VersionedRow| new_row(row.valid_from, row.valid_to, row.value.to_vec());
     rows.into_iter().map(row).collect()
 }

@@ -9,7 +9,7 @@ use super::{
     source::Source,
 };
 use crate::{
-    dsl::{operators::Features, serde::SerdeError, store::QueryKey, topology::AssembleError},
+    dsl::{internal::AssembleError, operators::Features, serde::SerdeError, store::QueryKey},
     error::Result,
 };
 
@@ -40,7 +40,7 @@ impl<K> Local<K, Features> {
     pub(super) fn preview_request(&self, key: &K, record: &dyn Any) -> Result<(Vec<u8>, QueryKey)> {
         let source = &self.source;
         let key = self.key(key)?;
-        let assembler = source.queries.topology.assembler(&source.store);
+        let assembler = source.queries.topology.plan().assembler(&source.store);
         let bytes = source.in_application(|| {
             assembler
                 .ok_or(AssembleError::NO_PREVIEW)?

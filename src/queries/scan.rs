@@ -6,7 +6,7 @@ use super::{
 use crate::{
     dsl::window::Window,
     error::{Error, ErrorKind, Result},
-    state::{CommittedStore, StateError},
+    state::{StateError, internal::CommittedStore},
 };
 
 /// The keys to scan.
@@ -44,7 +44,7 @@ pub struct Scan<K, V> {
     raw: RawScan,
     failed: bool,
 }
-millstream_dsl::opaque_debug!(Scan<K, V>);
+millstream_dsl::internal::opaque_debug!(Scan<K, V>);
 
 impl<K, V> Scan<K, V> {
     pub(super) fn new(local: Local<K, V>, range: Range, order: Order) -> Self {
@@ -151,7 +151,7 @@ fn open_rows(source: &Source, store: &CommittedStore, range: &Range, order: Orde
         rows(store, range, order).ok_or_else(|| scan_error(source))?,
         source.clone(),
     );
-    let varying = source.queries.topology.varying_windows(&source.store);
+    let varying = source.queries.topology.plan().varying_windows(&source.store);
     Ok(Box::new(rows.map(move |row| {
         let (key, window, value) = row.map_err(|error| source.state_error(error))?;
         Ok((key, window.map(|window| varying(window.start).unwrap_or(window)), value))

@@ -17,7 +17,10 @@ use crate::{
     error::{Error, ErrorKind, Result},
     hosting::views::Role,
     runtime::State,
-    state::{CommittedStore, CommittedView, StateError, StoreKind},
+    state::{
+        StateError, StoreKind,
+        internal::{CommittedStore, CommittedView},
+    },
     task::partition_of,
 };
 
@@ -200,7 +203,7 @@ impl Source {
         let rows = find(&open.store, key, query).ok_or_else(|| self.unsupported_query_error(query))?;
         let mut rows = rows.map_err(|error| self.state_error(error))?;
         if let CommittedStore::Window(_) = open.store {
-            let varying = self.queries.topology.varying_windows(&self.store);
+            let varying = self.queries.topology.plan().varying_windows(&self.store);
             rows.iter_mut()
                 .for_each(|row| row.to_ms = varying(row.from_ms).map(|window| window.end).or(row.to_ms));
         }

@@ -24,7 +24,8 @@ use crate::{
     application_scope,
     clock::Clock,
     dsl::{
-        engine::{DropReason, Handlers, calls::CallRuntime, repeats::Repeats},
+        engine::{DropReason, Handlers},
+        internal::{calls::CallRuntime, repeats::Repeats},
         topology::Topology,
     },
     error::{Error, ErrorKind, Result},
@@ -97,7 +98,7 @@ pub struct Replay {
     allows_calls: bool,
     shows_progress: bool,
 }
-millstream_dsl::opaque_debug!(Replay { application_id });
+millstream_dsl::internal::opaque_debug!(Replay { application_id });
 
 impl Replay {
     /// Creates a replay without inputs or outputs.

@@ -5,7 +5,10 @@ use std::{
 };
 
 use crate::{
-    dsl::serde::{AnyTypeSerde, BytesSerde, Serde, SerdeContext, SerdeError, SharedSerde, TopicSerdes},
+    dsl::{
+        internal::{AnyTypeSerde, TopicSerdes},
+        serde::{BytesSerde, Serde, SerdeContext, SerdeError, SharedSerde},
+    },
     error::{Error, ErrorKind, Result},
 };
 

@@ -8,10 +8,13 @@ use super::{
 };
 use crate::{
     cluster::{TaskId, TopicPartition},
-    dsl::engine::{GraphPart, SourceIndex, TaskGraph},
+    dsl::internal::{GraphPart, SourceIndex, TaskGraph},
     error::Result,
     runtime::stream::task_build_error,
-    state::{GlobalReader, GlobalState, StoreSpec},
+    state::{
+        StoreSpec,
+        internal::{GlobalReader, GlobalState},
+    },
     task::at_record,
 };
 
@@ -41,7 +44,7 @@ impl<'a> Globals<'a> {
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, &[]));
         let environment = resources.environment((TASK.into(), -1), collector.clone(), state.state().clone(), wall_ms);
         let options = graph_options(GraphPart::Global, resources.now_ms);
-        let graph = plan.topology.instantiate(environment, options);
+        let graph = plan.topology.plan().instantiate(environment, options);
         let graph = graph.map_err(|error| task_build_error(*error, TASK.into()))?;
         Ok(Some(Self {
             resources,

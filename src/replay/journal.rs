@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 use super::{Input, InputError, Row, RowOrder, plan::invalid};
 use crate::{
     cluster::{Cluster, Isolation, StartOffset, TopicPartition},
-    dsl::{engine::RawRecord, operators::request_headers::DEADLINE},
+    dsl::{engine::RawRecord, internal::request_headers::DEADLINE},
     error::{Error, ErrorKind, Result},
     runtime::io::{
         scan::{BlockingScan, Ranges},
@@ -51,7 +51,7 @@ pub struct JournalInput {
     /// The partition and the journal offset of the last row.
     last: (i32, i64),
 }
-millstream_dsl::opaque_debug!(JournalInput { topic });
+millstream_dsl::internal::opaque_debug!(JournalInput { topic });
 
 /// A row that can move between threads, which `Headers` cannot.
 struct Fetched {

@@ -14,7 +14,7 @@ pub struct MemoryInput<I, K, V> {
     order: RowOrder,
     types: PhantomData<fn() -> (K, V)>,
 }
-millstream_dsl::opaque_debug!(MemoryInput<I, K, V>);
+millstream_dsl::internal::opaque_debug!(MemoryInput<I, K, V>);
 
 impl<I: Iterator<Item: Into<Row<K, V>>>, K, V> MemoryInput<I, K, V> {
     /// Creates an input whose rows are in time order. They are taken from the iterator as they are needed.
@@ -76,7 +76,7 @@ pub struct MemoryOutput<K, V> {
     uncommitted: Vec<StoredRow<K, V>>,
     committed: Arc<Mutex<Vec<StoredRow<K, V>>>>,
 }
-millstream_dsl::opaque_debug!(MemoryOutput<K, V>);
+millstream_dsl::internal::opaque_debug!(MemoryOutput<K, V>);
 
 impl<K, V> MemoryOutput<K, V> {
     /// Creates an empty output.

@@ -15,7 +15,10 @@ use super::{
 };
 use crate::{
     cluster::TaskId,
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, TopicRef},
+    dsl::{
+        engine::TopicRef,
+        internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp},
+    },
     error::Result,
     task::{Sticky, partition_of},
 };
@@ -95,7 +98,7 @@ impl ReplayCollector {
     pub(super) fn new(plan: Arc<Plan>, spool: Spool, task: TaskId, sinks: &[TopicRef]) -> Self {
         let target = |sink: &TopicRef| {
             let writer_number = |lane: usize| {
-                let mut writers = plan.topology.order_plan().writers_of(sink);
+                let mut writers = plan.topology.plan().order_plan().writers_of(sink);
                 let planned = writers.find(|(_, writer)| writer.lanes.contains(&lane));
                 planned.map_or(lane as u16, |(writer_number, _)| writer_number)
             };

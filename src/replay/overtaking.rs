@@ -8,7 +8,7 @@
 use rustc_hash::FxHashSet;
 
 use super::packed::RawRow;
-use crate::dsl::{fnv, topology::Topology};
+use crate::dsl::{internal::fnv, topology::Topology};
 
 /// The restriction on which rows may share a round with a lane's input rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,7 @@ pub(super) fn round_sharing_by_lane(
     let mut follows_time = vec![false; lanes.len()];
     for &(lane, _) in lanes {
         let acts_on_time = topology
+            .plan()
             .order_plan()
             .lanes
             .get(lane)
@@ -46,6 +47,7 @@ pub(super) fn round_sharing_by_lane(
             |lanes: &[(usize, u32)]| lanes.iter().filter(|(_, other)| *other == subtopology).count();
         let has_later_lane = count_in_subtopology(&lanes[position + 1..]) > 0;
         let is_independent = topology
+            .plan()
             .order_plan()
             .lanes
             .get(lane)
@@ -54,6 +56,7 @@ pub(super) fn round_sharing_by_lane(
             continue;
         }
         let planned = topology
+            .plan()
             .order_plan()
             .lanes
             .get(lane)

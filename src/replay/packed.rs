@@ -1,6 +1,7 @@
 //! Packs serialized rows into buffers, so that they move to other threads or to disk without an allocation per row.
 use crate::dsl::{
-    engine::{HeaderSource, RawHeaders, RawRecord, Stamp},
+    engine::{HeaderSource, RawHeaders, RawRecord},
+    internal::Stamp,
     prelude::Headers,
 };
 

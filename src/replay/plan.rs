@@ -12,9 +12,10 @@ use super::{
 };
 use crate::{
     StreamsConfig,
-    cluster::{TaskId, layout},
+    cluster::{TaskId, internal::layout},
     dsl::{
-        engine::{SourceIndex, TopicRef, lane_steps},
+        engine::TopicRef,
+        internal::{SourceIndex, lane_steps},
         topology::{Subtopology, Topology},
     },
     error::{Error, ErrorKind, Result},
@@ -85,7 +86,7 @@ impl Plan {
         inputs: &[Arc<str>],
         outputs: &[Arc<str>],
     ) -> Result<Self> {
-        let ordered = topology.order_plan().lanes.iter();
+        let ordered = topology.plan().order_plan().lanes.iter();
         let mut plan = Self {
             topology: topology.clone(),
             application_id,
@@ -136,7 +137,12 @@ impl Plan {
             _ => None,
         };
         let mut inputs = Vec::from_iter(self.topics.iter().enumerate().filter_map(input));
-        inputs.sort_by_key(|(.., source)| self.topology.order_plan().position_in_lane(&sources[source.0 as usize]));
+        inputs.sort_by_key(|(.., source)| {
+            self.topology
+                .plan()
+                .order_plan()
+                .position_in_lane(&sources[source.0 as usize])
+        });
         inputs
     }
 
@@ -166,7 +172,7 @@ impl Plan {
         let mut topics_with_data: Vec<String> = sinks.map(|sink| sink.full_name(&id)).collect();
         topics_with_data.extend(inputs.iter().map(|name| name.to_string()));
         topics_with_data.sort();
-        for source in topology.source_topics() {
+        for source in topology.plan().source_topics() {
             let belongs_to_source = |name: &&String| match patterns.matching_source(name) {
                 Some((part, SourceIndex(n))) => self
                     .subtopology(part)
@@ -193,10 +199,15 @@ impl Plan {
 
     fn lane(&mut self, subtopology: u32, topic: &TopicRef) -> usize {
         let own = self.lanes.iter().position(|lane| lane.subtopology == subtopology);
-        self.topology.order_plan().lane_of(topic).or(own).unwrap_or_else(|| {
-            self.lanes.push(Lane::for_subtopology(subtopology));
-            self.lanes.len() - 1
-        })
+        self.topology
+            .plan()
+            .order_plan()
+            .lane_of(topic)
+            .or(own)
+            .unwrap_or_else(|| {
+                self.lanes.push(Lane::for_subtopology(subtopology));
+                self.lanes.len() - 1
+            })
     }
 
     fn check_partitions(&self) -> Result<()> {
@@ -253,7 +264,7 @@ impl Plan {
     /// Returns the lanes that write to a topic. The flag is true if the edge is part of the acyclic `order_plan`.
     fn writers(&self, topic: &Topic) -> Vec<(usize, bool)> {
         let declared = topic.reader.iter().map(|(_, declared)| declared);
-        let planned = declared.flat_map(|topic| self.topology.order_plan().writers_of(topic));
+        let planned = declared.flat_map(|topic| self.topology.plan().order_plan().writers_of(topic));
         let planned: Vec<_> = planned
             .flat_map(|(_, writer)| &writer.lanes)
             .map(|lane| (*lane, true))

@@ -8,9 +8,12 @@ use std::{
 
 use super::{outbox::ReplayCollector, plan::Plan, spool::Spool};
 use crate::{
-    dsl::engine::{DisorderLog, GraphOptions, GraphPart, Handlers, TaskEnvironment, TaskGraph, calls::CallRuntime},
+    dsl::{
+        engine::Handlers,
+        internal::{DisorderLog, GraphOptions, GraphPart, TaskEnvironment, TaskGraph, calls::CallRuntime},
+    },
     error::{Error, ErrorKind, Result},
-    state::{StateEngine, StateError, TaskState},
+    state::{StateEngine, StateError, internal::TaskState},
 };
 
 /// Returns the options of a replay that started at the real time `now_ms`.

@@ -19,7 +19,7 @@ use super::{
     worker::{EndStep, Failure, Job, TaskStatus, Worker},
 };
 use crate::{
-    dsl::engine::{DroppedRecords, Stamp},
+    dsl::{engine::DroppedRecords, internal::Stamp},
     error::Result,
     task::order::replay::Round,
 };
@@ -155,7 +155,7 @@ impl<'scope> Rounds<'scope> {
             limit,
             ..Round::default()
         };
-        for _ in 0..self.plan.topology.timer_passes() {
+        for _ in 0..self.plan.topology.plan().timer_passes() {
             self.end_step = Some(EndStep::FindPending { with_results });
             self.process(&Arc::new(round(limit)))?;
             self.end_step = None;

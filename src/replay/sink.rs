@@ -30,9 +30,9 @@ pub(super) fn open<O: Output>(
     topic: Arc<str>,
     mut output: O,
 ) -> Result<Box<dyn Sink>> {
-    let mut sinks = topology.sink_topics();
+    let mut sinks = topology.plan().sink_topics();
     sinks.extend(dead_letter_topic.map(|name| (Some(name.into()), raw_serdes())));
-    let of_sources = topology.dead_letter_topics().into_iter();
+    let of_sources = topology.plan().dead_letter_topics().into_iter();
     sinks.extend(of_sources.map(|(name, _)| (Some(name), raw_serdes())));
     let serdes_of = |name: Option<&Arc<str>>| {
         let found = sinks.iter().filter(|(own, _)| own.as_ref() == name);

@@ -3,7 +3,7 @@ use super::{
     packed::{NewRow, RawRow},
     spool::{MergedRuns, Run, Spool},
 };
-use crate::{dsl::engine::Stamp, error::Result};
+use crate::{dsl::internal::Stamp, error::Result};
 
 /// An external merge sort. Whenever the rows exceed `memory_bytes`, they are sorted and moved to the `Spool` (a
 /// temporary file) as one run. The runs are merged at the end.

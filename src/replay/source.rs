@@ -20,17 +20,18 @@ use super::{
 use crate::{
     clock::millis,
     dsl::{
-        engine::{
-            GraphPart, Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, Stamp,
-            TaskEnvironment, TaskGraph, TopicRef,
-        },
+        engine::{Handlers, HeaderSource, ProcessError, RawHeaders, RawRecord, TopicRef},
+        internal::{GraphPart, NoOutput, SourceIndex, Stamp, TaskEnvironment, TaskGraph},
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
         topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     runtime::shared::patterns::Patterns,
-    state::{NoChangelog, StateEngine, TaskState},
+    state::{
+        StateEngine,
+        internal::{NoChangelog, TaskState},
+    },
     task::{Sticky, order::replay::SourceStamps, partition_of},
 };
 
@@ -84,7 +85,7 @@ pub(crate) struct Source {
 impl Source {
     /// Fails if the topology does not read the topic, or reads it with other types.
     pub(crate) fn new<I: Input>(topology: &Topology, topic: &str, input: I) -> Result<Self> {
-        let mut sources = topology.source_topics();
+        let mut sources = topology.plan().source_topics();
         sources.retain(|source| source.serdes.is_some());
         let pattern = Patterns::new(topology, "")?
             .matching_source(topic)
@@ -225,13 +226,16 @@ impl Reader {
             wall_clock_ms: settings.now_ms,
         };
         let options = graph_options(GraphPart::Source(&source.declared), settings.now_ms);
-        let graph = source.topology.instantiate(environment, options);
+        let graph = source.topology.plan().instantiate(environment, options);
         let mut graph = graph.map_err(|e| Error::new(ErrorKind::Topology, e.message.clone()).caused_by(*e))?;
         // As in a task, a misplaced row must not advance the stamps. A warm start needs its time to apply the cut-over.
         if settings.cut_over.is_none() {
-            source.topology.reject_misplaced(&mut graph, |_| settings.partitions);
+            source
+                .topology
+                .plan()
+                .reject_misplaced(&mut graph, |_| settings.partitions);
         }
-        let plan = source.topology.order_plan();
+        let plan = source.topology.plan().order_plan();
         let bound = plan.sort_bound(&source.declared);
         let (bound_ms, is_sorted) = (bound.map_or(0, millis), bound.is_some());
         let stamps = |partition| {

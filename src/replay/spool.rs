@@ -11,7 +11,7 @@ use std::{
 
 use super::packed::{CHUNK_BYTES, RawRow};
 use crate::{
-    dsl::engine::Stamp,
+    dsl::internal::Stamp,
     error::{Error, ErrorKind, Result},
     runtime::io::spill::temporary_file,
 };

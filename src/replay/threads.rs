@@ -19,9 +19,9 @@ use super::{
 };
 use crate::{
     application_scope,
-    dsl::engine::repeats::Repeats,
+    dsl::internal::repeats::Repeats,
     error::{Error, ErrorKind, Result},
-    state::GlobalReader,
+    state::internal::GlobalReader,
     task::order::replay::Round,
 };
 

@@ -9,10 +9,16 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{DroppedRecords, GraphPart, ProcessError, Stamp, TaskGraph, calls::Notify},
+    dsl::{
+        engine::{DroppedRecords, ProcessError},
+        internal::{GraphPart, Stamp, TaskGraph, calls::Notify},
+    },
     error::{Error, Result},
     runtime::{io::spill::Spill, stream::task_build_error},
-    state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
+    state::{
+        StoreSpec,
+        internal::{GlobalReader, NoChangelog, TaskOptions, TaskState},
+    },
     task::{
         order::{
             ChunkStore,
@@ -216,9 +222,10 @@ impl<'a> Worker<'a> {
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, sinks));
         let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
         let options = graph_options(GraphPart::Task(id.subtopology), resources.now_ms);
-        let graph = plan.topology.instantiate(environment, options);
+        let graph = plan.topology.plan().instantiate(environment, options);
         let mut graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
         plan.topology
+            .plan()
             .reject_misplaced(&mut graph, |topic| plan.partitions.count_for(topic));
         self.connect_calls(&graph).map_err(|e| e.task(name.clone()))?;
         let inputs = plan.inputs_of(id);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use super::KafkaStreams;
 use crate::{
     client::Progress,
-    cluster::{self, Admin, Stopwatch},
+    cluster::{self, Admin, internal::Stopwatch},
     error::{Error, ErrorKind, Result},
     runtime::{
         instance::spawn::{ThreadControls, blocking},
@@ -110,7 +110,7 @@ impl KafkaStreams {
     }
 
     async fn until_writers_finished(&self, chain: &Arc<Chain>, (start, timeout): Wait<'_>) -> Result<Finished> {
-        if chain.topology.order_plan().written_by.is_empty() {
+        if chain.topology.plan().order_plan().written_by.is_empty() {
             return Ok(Finished::default());
         }
         loop {

@@ -120,7 +120,7 @@ impl Inputs {
     ) -> Result<WarmStart> {
         let mut histories = Histories::new();
         for bind in self.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
-            let (source, config, plan) = (bind(topology)?, config.clone(), topology.history_plan());
+            let (source, config, plan) = (bind(topology)?, config.clone(), topology.plan().history_plan());
             let (topic, cut_over) = (source.topic.to_string(), plan.cut_over);
             if !plan.topics.contains(&source.topic) {
                 let message = format!("there is a history for the topic {topic}, but no source of it has a cut-over");

@@ -11,7 +11,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use futures::Stream;
 
 use crate::{
-    cluster::{Throttling, kafka::Client},
+    cluster::{internal::Throttling, kafka::Client},
     config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChanges},
     dsl::{engine::Handlers, store::Queryable},
     error::{Error, ErrorKind, Result},
@@ -351,7 +351,7 @@ pub struct KafkaStreamsBuilder {
     connectors: crate::runtime::connectors::DeclaredConnectors,
     handle: StreamsHandle,
 }
-millstream_dsl::opaque_debug!(KafkaStreamsBuilder);
+millstream_dsl::internal::opaque_debug!(KafkaStreamsBuilder);
 
 macro_rules! settings {
     ($($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*);)*) => {

@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     clock::Now,
-    cluster::Waker,
+    cluster::internal::Waker,
     runtime::{
         Next,
         connectors::ConnectorRunner,
@@ -47,7 +47,7 @@ pub(super) enum Machine {
     Stream(StreamRunner),
     Connector(ConnectorRunner),
     Versions(VersionRunner),
-    Calls(crate::dsl::engine::calls::Stepped),
+    Calls(crate::dsl::internal::calls::Stepped),
 }
 
 pub(super) struct Actor {

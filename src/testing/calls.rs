@@ -9,8 +9,8 @@ use super::{
     world::{SharedWorld, lock},
 };
 use crate::{
-    cluster::Waker,
-    dsl::engine::calls::{BoxFuture, Spawn, Stepped},
+    cluster::internal::Waker,
+    dsl::internal::calls::{BoxFuture, Spawn, Stepped},
 };
 
 /// An executor that uses simulated time, and injects latency and lost responses.

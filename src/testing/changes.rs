@@ -5,7 +5,7 @@ use super::{
     run::{MS, SECOND, micros},
     simulator::Plan,
 };
-use crate::cluster::codes::*;
+use crate::cluster::internal::codes::*;
 use crate::cluster::{ClusterError, memory::RequestKind};
 
 /// Mixed into the seed, so that this random sequence differs from that of the faults.

@@ -10,7 +10,11 @@ use super::{
     simulator::{Input, Plan},
 };
 use crate::{
-    cluster::{Cluster, NoopWaker, Producer, ProducerConfig, ProducerRecord, Result, Step, memory::MemoryCluster},
+    cluster::{
+        Cluster, Result,
+        internal::{NoopWaker, Producer, ProducerConfig, ProducerRecord, Step},
+        memory::MemoryCluster,
+    },
     task::partition_of,
 };
 

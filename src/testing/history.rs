@@ -27,12 +27,12 @@ pub(super) fn warm_start(
     cluster: &Arc<dyn Cluster>,
     world: &SharedWorld,
 ) -> Result<WarmStart> {
-    let cut_over = topology.history_plan().cut_over;
+    let cut_over = topology.plan().history_plan().cut_over;
     let history = |topic: &Arc<str>| {
         let is_history = |row: &&Input| row.topic == *topic && row.timestamp.is_some_and(|time| Some(time) < cut_over);
         let mut rows = Vec::from_iter(plan.input.iter().filter(is_history).cloned());
         // An application sorts the files of such a source while it loads them.
-        if topology.order_plan().sort_bounds.contains_key(topic) {
+        if topology.plan().order_plan().sort_bounds.contains_key(topic) {
             rows.sort_by_key(|row| row.timestamp);
         }
         let world = world.clone();
@@ -55,6 +55,6 @@ pub(super) fn warm_start(
         });
         (topic.to_string(), open)
     };
-    let histories = topology.history_plan().topics.iter().map(history).collect();
+    let histories = topology.plan().history_plan().topics.iter().map(history).collect();
     WarmStart::new(topology, &plan.config, cluster, histories, BATCH_ROWS)
 }

@@ -28,7 +28,10 @@ use crate::{
         startup::{Startup, session::client_id, steps::Steps},
         versions::runner::VersionRunner,
     },
-    state::{DiskCopy, MemoryDisk, StateEngine},
+    state::{
+        StateEngine,
+        internal::{DiskCopy, MemoryDisk},
+    },
 };
 
 /// Wall clock at the beginning of every simulation, in milliseconds.
@@ -289,7 +292,7 @@ impl Instance {
         starting.executor.step(starting.now.get(), starting.started_us);
         self.lifecycle = match starting.steps.step()? {
             ControlFlow::Continue(pause) => {
-                let has_history = self.topology.history_plan().cut_over.is_some();
+                let has_history = self.topology.plan().history_plan().cut_over.is_some();
                 let pause = if has_history { pause.max(LOAD_STEP) } else { pause };
                 starting.due_us = now_us + u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
                 Lifecycle::Starting(starting)
@@ -346,7 +349,7 @@ impl Instance {
             let runner = VersionRunner::new(assembly.blueprint.clone(), role, flag.clone(), local_time(0, 0, 0));
             actors.push(Actor::new(name("versions"), Machine::Versions(runner), flag));
         }
-        actors.extend((self.topology.has_async() || self.external.is_some()).then_some(executor));
+        actors.extend((self.topology.plan().has_async() || self.external.is_some()).then_some(executor));
         Ok(Machines {
             actors,
             assembly,
@@ -454,7 +457,7 @@ fn clients(cluster: &MemoryCluster) -> Arc<dyn Cluster> {
 
 impl Machines {
     fn wake_streams(&self) {
-        use crate::cluster::Waker;
+        use crate::cluster::internal::Waker;
         for actor in self.actors.iter().filter(|a| a.is_stream()) {
             actor.flag.wake();
         }

@@ -49,15 +49,13 @@ mod observation;
 mod pace;
 mod random;
 mod report;
-mod run;
+pub(crate) mod run;
 mod simulator;
 mod sorted;
 mod world;
 
 #[cfg(feature = "mutants")]
 pub use self::client_bugs::Mistaken;
-#[doc(hidden)]
-pub use self::run::Stage;
 pub use self::{
     adapters::{check_sink, check_source, check_unordered_source},
     faults::Faults,
@@ -65,7 +63,10 @@ pub use self::{
     report::{Failure, Run, SeenRecord},
     simulator::Simulator,
 };
-pub use crate::dsl::driver::*;
+pub use crate::dsl::driver::{
+    DriverBuilder, DriverError, InputRecord, KeyValueView, OutputRecord, ProducedRecord, ProducedRef, Result,
+    SessionView, TestInput, TestOutput, TopologyTestDriver, Version, VersionedView, WindowView,
+};
 #[cfg(feature = "mutants")]
 #[doc(inline)]
 pub use crate::mutants::Mutant;

@@ -5,15 +5,10 @@ use super::{
     world::{DeliveryStage, InFlight, SharedWorld, World, lock},
 };
 use crate::{
-    cluster::{
-        ClusterError, ErrorClass,
-        memory::{
-            RequestKind,
-            transport::{Connection, Delivery, Message, Network, NetworkError},
-        },
-    },
+    cluster::{ClusterError, ErrorClass, memory::RequestKind},
     mutants::{Mutant, is_injected},
 };
+use millstream_memory::internal::transport::{Connection, Delivery, Message, Network, NetworkError};
 
 pub(super) const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 /// The maximum delay of a request that arrives after its sender has timed out.

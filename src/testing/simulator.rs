@@ -28,7 +28,7 @@ use crate::{
 pub struct Simulator {
     plan: Plan,
 }
-millstream_dsl::opaque_debug!(Simulator);
+millstream_dsl::internal::opaque_debug!(Simulator);
 
 /// Watches the committed records of a topic while the simulation runs.
 pub(super) type Watch = Box<dyn FnMut(&SeenRecord) -> Result<(), String>>;
@@ -568,7 +568,7 @@ impl Simulator {
         {
             use crate::mutants::{Mutant, inject, is_injected};
             inject(self.plan.mutant);
-            millstream_memory::NO_DEDUPLICATION.set(is_injected(Mutant::NoDeduplication));
+            millstream_memory::internal::NO_DEDUPLICATION.set(is_injected(Mutant::NoDeduplication));
         }
         Simulation::new(&self.plan, seed, keep_trace).map_err(failure)
     }
@@ -592,7 +592,7 @@ impl Plan {
             .map(|rollout| &rollout.version.topology)
             .chain([&self.topology]);
         match versions
-            .flat_map(Topology::broker_time_topics)
+            .flat_map(|topology| topology.plan().broker_time_topics())
             .any(|name| **name == *topic)
         {
             true => crate::client::REQUEST_TOPIC_CONFIGS,

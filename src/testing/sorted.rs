@@ -22,7 +22,7 @@ pub(super) fn compare(plan: &Plan, records: &Records) -> CheckResult<u64> {
         .map_err(failed)?;
     let input_topics: BTreeSet<&str> = plan.input.iter().map(|input| &*input.topic).collect();
     let (inputs, outputs): (Vec<_>, Vec<_>) = records.iter().partition(|(topic, _)| input_topics.contains(&***topic));
-    let sources = &plan.topology.order_plan().sources;
+    let sources = &plan.topology.plan().order_plan().sources;
     let mut input: Vec<_> = inputs.into_iter().flat_map(|(_, records)| records).collect();
     input.sort_by_key(|r| {
         (

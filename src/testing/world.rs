@@ -11,10 +11,8 @@ use super::{
     observation::{Observation, Observed},
     random::Random,
 };
-use crate::cluster::memory::{
-    RequestKind,
-    transport::{Connection, Message, NetworkError},
-};
+use crate::cluster::memory::RequestKind;
+use millstream_memory::internal::transport::{Connection, Message, NetworkError};
 
 /// The count of each kind of event, which shows whether a fault was exercised.
 pub(super) type EventCounts = BTreeMap<&'static str, u64>;
@@ -305,7 +303,7 @@ impl Trace {
     fn new(keep: bool) -> Self {
         Self {
             text: keep.then(String::new),
-            fingerprint: crate::dsl::fnv::EMPTY,
+            fingerprint: crate::dsl::internal::fnv::EMPTY,
             lines: 0,
         }
     }
@@ -322,6 +320,6 @@ impl Trace {
             .into_iter()
             .chain(actor.bytes())
             .chain(what.bytes());
-        self.fingerprint = crate::dsl::fnv::extend(self.fingerprint, bytes);
+        self.fingerprint = crate::dsl::internal::fnv::extend(self.fingerprint, bytes);
     }
 }

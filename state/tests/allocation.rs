@@ -5,7 +5,10 @@ mod support;
 
 use std::rc::Rc;
 
-use millstream_state::{NoChangelog, StoreSpec, TaskState};
+use millstream_state::{
+    StoreSpec,
+    internal::{NoChangelog, TaskState},
+};
 use support::{context, empty, key_value, sessions, windows};
 
 fn open(spec: StoreSpec) -> TaskState {

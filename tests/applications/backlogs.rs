@@ -114,12 +114,12 @@ async fn a_join_waits_for_its_repartitioned_side() {
 
 #[test]
 fn topologies_that_do_not_depend_on_the_order_of_tasks_are_not_interleaved() {
-    assert!(support::cached_word_count().interleaving().is_empty());
+    assert!(support::cached_word_count().plan().interleaving().is_empty());
     let builder = StreamsBuilder::new();
     let _ = builder
         .stream::<i64, i64>("in")
         .group_by_key()
         .windowed_by(TimeWindows::of(minutes(1)))
         .count();
-    assert!(builder.build().unwrap().interleaving().is_empty());
+    assert!(builder.build().unwrap().plan().interleaving().is_empty());
 }

@@ -3,10 +3,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use millstream::{
     ErrorKind,
-    cluster::{
-        Cluster, GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, StartOffset, Step,
-        memory::MemoryCluster,
-    },
+    cluster::{Cluster, StartOffset, memory::MemoryCluster},
+    internal::cluster::{GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, Step},
     partition_of,
     prelude::*,
     testing::Simulator,

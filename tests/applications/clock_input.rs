@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use millstream::{
-    dsl::engine::mutants,
+    internal::dsl::mutants,
     partition_of,
     prelude::*,
     testing::{Faults, Simulator},

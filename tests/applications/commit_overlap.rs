@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use millstream::{
-    cluster::memory::transport::{Delivery, Message, NetworkError},
+    internal::memory::transport::{Delivery, Message, NetworkError},
     prelude::*,
 };
 

@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use millstream::{
     cluster::memory::RequestKind,
+    internal::Stage,
     prelude::*,
-    testing::{Faults, Simulator, Stage},
+    testing::{Faults, Simulator},
 };
 
 const INTERVAL: Duration = Duration::from_secs(3);

@@ -1,7 +1,10 @@
 //! Guarantees of the in-memory cluster that tests rely on.
 
 use crate::support::plain_producer;
-use millstream::cluster::{ProducerRecord, Step, memory::MemoryCluster};
+use millstream::{
+    cluster::memory::MemoryCluster,
+    internal::cluster::{ProducerRecord, Step},
+};
 
 #[test]
 fn new_producer_accepts_any_amount_of_data() {

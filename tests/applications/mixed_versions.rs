@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use millstream::{
     ErrorKind,
-    cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
+    cluster::{Admin, Cluster, ClusterError},
+    internal::cluster::{
+        Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
         classic::{ClassicMember, ClassicRequest, ClassicResponse},
     },
     prelude::*,

@@ -8,8 +8,9 @@ use crate::support::{
 };
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams,
-    cluster::{Isolation, Producer, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
     dsl::prelude::*,
+    internal::cluster::{Producer, ProducerRecord, Step},
 };
 
 fn record_counts(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {

@@ -13,11 +13,13 @@ use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, s
 use millstream::{
     KafkaStreams,
     cluster::{
-        Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupAdmin,
-        GroupClient, Isolation, Producer, ProducerConfig, Result as ClusterResult, StartOffset, TopicPartition, Waker,
-        memory::MemoryCluster,
+        Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Isolation, Result as ClusterResult, StartOffset,
+        TopicPartition, memory::MemoryCluster,
     },
     dsl::prelude::*,
+    internal::cluster::{
+        ClassicMember, Consumer, ConsumerConfig, Fetched, GroupClient, Producer, ProducerConfig, Waker,
+    },
 };
 
 /// Writes a record to the only partition of `clicks`, with a timestamp that is `age` in the past.

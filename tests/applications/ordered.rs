@@ -12,7 +12,8 @@ use std::{
 
 use millstream::{
     ErrorKind, KafkaStreamsBuilder,
-    cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
+    internal::cluster::{ProducerRecord, Step},
     prelude::*,
     testing::{Faults, Run, Simulator},
 };

@@ -12,11 +12,9 @@ use std::{
 
 use millstream::{
     ErrorKind,
-    cluster::memory::{
-        RequestKind,
-        transport::{Connection, Delivery, Message, Network, NetworkError},
-    },
+    cluster::memory::RequestKind,
     http::HttpService,
+    internal::memory::transport::{Connection, Delivery, Message, Network, NetworkError},
     prelude::*,
     queries::{Freshness, Local},
 };

@@ -4,8 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use millstream::{
     ErrorKind,
-    cluster::{ErrorClass, Isolation, ProducerRecord, TopicPartition},
+    cluster::{ErrorClass, Isolation, TopicPartition},
     dsl::serde::SerdeError,
+    internal::cluster::ProducerRecord,
     prelude::*,
 };
 use tempfile::{TempDir, tempdir};

@@ -16,10 +16,11 @@ use crate::support::{
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
     cluster::{
-        Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
-        GroupDescription, Isolation, OffsetToCommit, Producer, ProducerConfig, Waker, memory::MemoryCluster,
+        Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, GroupDescription, Isolation, OffsetToCommit,
+        memory::MemoryCluster,
     },
     dsl::{prelude::*, topology::Topology},
+    internal::cluster::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
 };
 
 type ClusterResult<T> = Result<T, ClusterError>;

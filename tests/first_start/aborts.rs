@@ -1,7 +1,7 @@
 //! The log explains each aborted transaction.
 use std::sync::Arc;
 
-use millstream::{cluster::memory::transport::NetworkError, prelude::*};
+use millstream::{internal::memory::transport::NetworkError, prelude::*};
 
 use crate::{log, rerun_in_child_process, start, support::end_txn::EndTxnGate};
 

@@ -11,14 +11,9 @@ use futures::future::{join_all, poll_immediate};
 use millstream::{
     ErrorKind,
     client::{RequestError, Requester},
-    cluster::{
-        Cluster,
-        memory::{
-            RequestKind,
-            transport::{Connection, Delivery, Message, Network},
-        },
-    },
+    cluster::{Cluster, memory::RequestKind},
     dsl::serde::SerdeError,
+    internal::memory::transport::{Connection, Delivery, Message, Network},
     prelude::*,
 };
 

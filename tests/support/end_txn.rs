@@ -4,9 +4,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use millstream::cluster::memory::{
-    RequestKind,
-    transport::{Connection, Delivery, Message, Network},
+use millstream::{
+    cluster::memory::RequestKind,
+    internal::memory::transport::{Connection, Delivery, Message, Network},
 };
 
 /// Holds one EndTxn request until the test decides how it is delivered.

@@ -5,10 +5,14 @@
 #![allow(dead_code, unreachable_pub, reason = "each test program wraps only some clients")]
 use std::time::Duration;
 
-use millstream::cluster::{
-    Admin, Consumer, Fetched, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMembers, Isolation,
-    OffsetToCommit, Producer, ProducerRecord, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle,
-    TopicId, TopicInfo, TopicPartition,
+use millstream::{
+    cluster::{
+        Admin, GroupAdmin, GroupDescription, GroupKind, GroupMembers, Isolation, OffsetToCommit, Result, StartOffset,
+        TopicId, TopicInfo, TopicPartition,
+    },
+    internal::cluster::{
+        Consumer, Fetched, GroupIdentity, Producer, ProducerRecord, RecordSize, RefusedRecord, Sent, Step, TopicHandle,
+    },
 };
 
 /// Turns a wrapper into a client.

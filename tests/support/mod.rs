@@ -27,12 +27,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream::cluster::{
-    Cluster, ConsumerConfig, Fetched, Isolation, NoopWaker, Producer, ProducerConfig, StartOffset, TopicPartition,
-    memory::{MemoryCluster, RequestKind},
-};
 use millstream::dsl::{engine::RawRecord, prelude::*, topology::Topology};
 use millstream::{Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder};
+use millstream::{
+    cluster::{
+        Cluster, Isolation, StartOffset, TopicPartition,
+        memory::{MemoryCluster, RequestKind},
+    },
+    internal::cluster::{ConsumerConfig, Fetched, NoopWaker, Producer, ProducerConfig},
+};
 
 pub use instances::*;
 pub use raw_writer::*;

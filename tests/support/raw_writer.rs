@@ -1,8 +1,9 @@
 //! Writes serialized records to chosen partitions, with or without a transaction.
 use std::{sync::Arc, time::Duration};
 
-use millstream::cluster::{
-    Cluster, GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle,
+use millstream::{
+    cluster::Cluster,
+    internal::cluster::{GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle},
 };
 
 use super::plain_producer;

@@ -10,7 +10,7 @@ mod spool;
 use std::time::Duration;
 
 use clap::Args;
-use millstream::{StreamsConfig, cluster::Cluster, versions::internal::Service};
+use millstream::{StreamsConfig, cluster::Cluster, internal::versions::Service};
 use serde_json::{Value, json};
 
 use self::{report::Report, sides::Sides};

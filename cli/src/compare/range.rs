@@ -7,8 +7,10 @@ use std::{
 use indicatif::ProgressBar;
 use millstream::{
     cluster::{Cluster, Isolation, OffsetToCommit},
-    dsl::topology::manifest::{self, Manifest},
-    versions::internal::{Program, Service, VersionMarks, next_due_time, processed_below, stamp_time},
+    internal::{
+        dsl::manifest::{self, Manifest},
+        versions::{Program, Service, VersionMarks, next_due_time, processed_below, stamp_time},
+    },
 };
 
 use super::refused;

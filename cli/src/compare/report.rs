@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::{
-    dsl::operators::request_headers::{CORRELATION_ID, REQUEST_ID},
+    internal::dsl::request_headers::{CORRELATION_ID, REQUEST_ID},
     state::Headers,
 };
 use serde_json::{Value, json};

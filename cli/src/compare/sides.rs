@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use millstream::{
     cluster::{Cluster, TopicPartition},
     dsl::engine::RawRecord,
+    internal::versions::{Entry, Service, Withheld, journal_topic, results_topic, rows_topic},
     state::Headers,
-    versions::internal::{Entry, Service, Withheld, journal_topic, results_topic, rows_topic},
 };
 
 use super::{

@@ -7,10 +7,8 @@ use std::{
 };
 
 use millstream::{
-    dsl::{
-        engine::RawRecord,
-        operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
-    },
+    dsl::engine::RawRecord,
+    internal::dsl::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
     state::Headers,
 };
 

@@ -3,9 +3,9 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 use millstream::{
-    BlockingScan,
     cluster::{Cluster, Isolation, TopicPartition},
     dsl::engine::RawRecord,
+    internal::BlockingScan,
 };
 
 use super::letter::Letter;

@@ -4,9 +4,8 @@
 use std::{thread, time::Duration};
 
 use millstream::{
-    cluster::{
-        Cluster, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Sent, Step,
-    },
+    cluster::{Cluster, ErrorClass, OffsetToCommit},
+    internal::cluster::{GroupIdentity, Producer, ProducerConfig, ProducerRecord, Sent, Step},
     partition_of,
 };
 

@@ -4,10 +4,12 @@
 //! *marker* records report progress without carrying data. Neither is printed.
 use millstream::{
     dsl::engine::RawRecord,
-    is_marker,
-    state::TaskDatabase,
-    unstamped,
-    versions::internal::{Entry, Withheld, journal_topic, results_topic},
+    internal::{
+        is_marker,
+        state::TaskDatabase,
+        unstamped,
+        versions::{Entry, Withheld, journal_topic, results_topic},
+    },
 };
 use serde_json::{Value, json};
 

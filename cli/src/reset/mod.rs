@@ -5,7 +5,7 @@ mod begin;
 mod plan;
 mod steps;
 
-use millstream::{cluster::Cluster, dsl::topology::HistoryPlan};
+use millstream::{cluster::Cluster, internal::dsl::HistoryPlan};
 use serde_json::json;
 
 use self::plan::Plan;

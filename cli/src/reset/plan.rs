@@ -4,9 +4,9 @@ use std::{
     path::PathBuf,
 };
 
-use millstream::cluster::codes::GROUP_AUTHORIZATION_FAILED;
 use millstream::cluster::{Cluster, OffsetToCommit};
-use millstream::dsl::topology::{HistoryPlan, manifest};
+use millstream::internal::cluster::codes::GROUP_AUTHORIZATION_FAILED;
+use millstream::internal::dsl::{HistoryPlan, manifest};
 use serde_json::{Value, json};
 
 use super::begin;
@@ -69,7 +69,7 @@ impl<'a> Plan<'a> {
         require_inputs(cluster, admin, name, &found)?;
         let known = known_topics(admin, &found, reset_args)?;
         let existing = admin.topics.topics(REQUEST_TIMEOUT)?;
-        let is_version = existing.contains(&millstream::versions::internal::versions_topic(name));
+        let is_version = existing.contains(&millstream::internal::versions::versions_topic(name));
         let mut kept_positions = StoredPositions::read(cluster, name, &existing)?;
         let (mut own, mut inputs, mut foreign_topics) = (Vec::new(), Vec::new(), BTreeMap::new());
         let mut owners = OtherApplications::default();

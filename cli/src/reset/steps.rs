@@ -10,7 +10,8 @@
 use std::{thread, time::Duration};
 
 use millstream::{
-    cluster::{ClusterError, ErrorClass, OffsetToCommit, TopicPartition, codes::THROTTLING_QUOTA_EXCEEDED},
+    cluster::{ClusterError, ErrorClass, OffsetToCommit, TopicPartition},
+    internal::cluster::codes::THROTTLING_QUOTA_EXCEEDED,
     state::{self, StateError},
 };
 

@@ -6,7 +6,7 @@ mod shape;
 
 use std::{fs, path::Path};
 
-use millstream::dsl::topology::manifest::{Manifest, Verdict, compare};
+use millstream::internal::dsl::manifest::{Manifest, Verdict, compare};
 
 use self::{diff::Diff, parse::Operators};
 use crate::{

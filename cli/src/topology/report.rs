@@ -1,5 +1,5 @@
 //! Reports the differences between two topologies and the action that each requires.
-use millstream::dsl::topology::manifest::{Change, HELD_RECORDS, Verdict};
+use millstream::internal::dsl::manifest::{Change, HELD_RECORDS, Verdict};
 use serde_json::{Value, json};
 
 use super::diff::{Changes, Diff};

@@ -6,7 +6,7 @@ mod fakes;
 
 use std::path::Path;
 
-use millstream::{connect::Recovery, dsl::topology::HistoryPlan, prelude::*};
+use millstream::{connect::Recovery, internal::dsl::HistoryPlan, prelude::*};
 use serde_json::{Value, json};
 
 use self::fakes::{Broker, Target, message, now_ms};

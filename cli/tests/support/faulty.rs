@@ -7,10 +7,15 @@ use std::{
     time::Duration,
 };
 
-use millstream::cluster::{
-    Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
-    GroupDescription, GroupMembers, Isolation, OffsetToCommit, Producer, ProducerConfig, Result, TopicInfo,
-    TopicPartition, Waker, codes::UNSTABLE_OFFSET_COMMIT, memory::MemoryCluster,
+use millstream::{
+    cluster::{
+        Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, GroupDescription, GroupMembers, Isolation,
+        OffsetToCommit, Result, TopicInfo, TopicPartition, memory::MemoryCluster,
+    },
+    internal::cluster::{
+        ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
+        codes::UNSTABLE_OFFSET_COMMIT,
+    },
 };
 
 use super::forwarding::{AdminWrapper, Forwarding, GroupAdminWrapper};

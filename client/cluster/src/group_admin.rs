@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use crate::{OffsetToCommit, Result, TaskLists, TopologyDescription};
+use crate::{
+    OffsetToCommit, Result,
+    internal::{TaskLists, TopologyDescription},
+};
 
 /// A streams group as its coordinator knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
-    Throttling, Waker,
+    Admin, Cluster, GroupAdmin, Result,
+    internal::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Throttling, Waker},
 };
 
 use crate::{

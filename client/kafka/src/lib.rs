@@ -23,9 +23,8 @@ mod wire;
 
 pub use cluster::{Client, KafkaCluster};
 pub use connection::token::{SaslToken, SaslTokens};
-pub use wire::{WireClient, WireConfig};
 
-/// For the crate `millstream` only. Not covered by the compatibility promise.
+/// For the other crates of Millstream. It is no API, and changes with any release.
 #[doc(hidden)]
 pub mod internal {
     #[cfg(feature = "msk-iam")]
@@ -34,4 +33,5 @@ pub mod internal {
         Verdict, closest_of, crypto_provider, is_security, judge, open_connections, same,
         table::{ClientProperty, Effect, PROPERTIES, names},
     };
+    pub use crate::wire::{WireClient, WireConfig};
 }

@@ -1,7 +1,7 @@
 //! Record storage. Each produced batch is one shared block, from which readers borrow without copying.
 use std::{cell::Cell, sync::Arc};
 
-use millstream_cluster::{ProducerRecord, RecordBatch};
+use millstream_cluster::internal::{ProducerRecord, RecordBatch};
 use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
 
 /// The length or index that represents null.

@@ -1,7 +1,7 @@
 //! The state of the whole cluster, and its timers.
 use std::sync::Arc;
 
-use millstream_cluster::{Isolation, Result, TopicPartition, Waker};
+use millstream_cluster::{Isolation, Result, TopicPartition, internal::Waker};
 use rustc_hash::FxHashMap;
 
 use crate::{

@@ -5,8 +5,11 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use millstream_cluster::{
-    ClassicMember, ErrorClass, Result, Waker,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse},
+    ErrorClass, Result,
+    internal::{
+        ClassicMember, Waker,
+        classic::{ClassicIdentity, ClassicRequest, ClassicResponse},
+    },
 };
 
 use crate::{

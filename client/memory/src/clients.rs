@@ -2,9 +2,11 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
-    Waker,
-    codes::{INVALID_GROUP_ID, INVALID_REQUEST},
+    Admin, Cluster, GroupAdmin, Result,
+    internal::{
+        ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
+        codes::{INVALID_GROUP_ID, INVALID_REQUEST},
+    },
 };
 
 use crate::{

@@ -2,8 +2,11 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    Consumer, ErrorClass, Fetched, Isolation, RecordBatch, Result, StartOffset, TopicId, TopicPartition, Waker,
-    codes::{INCONSISTENT_TOPIC_ID, INVALID_REQUEST, LOG_TRUNCATED},
+    ErrorClass, Isolation, Result, StartOffset, TopicId, TopicPartition,
+    internal::{
+        Consumer, Fetched, RecordBatch, Waker,
+        codes::{INCONSISTENT_TOPIC_ID, INVALID_REQUEST, LOG_TRUNCATED},
+    },
 };
 use rustc_hash::FxHashMap;
 

@@ -1,5 +1,5 @@
 //! Names and classifies the Kafka errors that the cluster returns.
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, internal::codes::*};
 
 pub(crate) trait ToError: Sized {
     /// Builds an error, classified by what the caller must do next.

@@ -2,8 +2,11 @@
 use std::time::Duration;
 
 use millstream_cluster::{
-    ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMembers, OffsetToCommit, Result,
-    codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP},
+    ErrorClass, GroupAdmin, GroupDescription, GroupKind, GroupMembers, OffsetToCommit, Result,
+    internal::{
+        GroupIdentity,
+        codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP},
+    },
 };
 
 use crate::admin::MemoryAdmin;

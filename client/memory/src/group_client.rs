@@ -2,8 +2,8 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use millstream_cluster::{
-    ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, QueryEndpoint, RequestId, Result, TaskId,
-    Waker,
+    ErrorClass, QueryEndpoint, Result, TaskId,
+    internal::{GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, RequestId, Waker},
 };
 
 use crate::{

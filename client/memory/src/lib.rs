@@ -33,15 +33,22 @@ mod tests;
 mod timer;
 mod topics;
 mod transactions;
-#[doc(hidden)]
-pub mod transport;
+mod transport;
 
-#[cfg(feature = "mutants")]
-#[doc(hidden)]
-pub use self::sequence::NO_DEDUPLICATION;
 pub use self::{
     clock::{Clock, ManualClock, SystemClock},
     config::MemoryClusterConfig,
     dispatch::MemoryCluster,
     request_kind::RequestKind,
 };
+
+/// For the other crates of Millstream. It is no API, and changes with any release.
+#[doc(hidden)]
+pub mod internal {
+    #[cfg(feature = "mutants")]
+    pub use crate::sequence::NO_DEDUPLICATION;
+
+    pub mod transport {
+        pub use crate::transport::*;
+    }
+}

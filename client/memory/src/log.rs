@@ -4,7 +4,10 @@ use std::{
     sync::Arc,
 };
 
-use millstream_cluster::{Isolation, RecordBatch, Result, codes::*};
+use millstream_cluster::{
+    Isolation, Result,
+    internal::{RecordBatch, codes::*},
+};
 
 use crate::{
     batch::{Batch, FetchedBatch},

@@ -2,8 +2,11 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordPrint,
-    RecordSize, RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker, codes::*,
+    ClusterError, ErrorClass, OffsetToCommit, Result, TopicPartition,
+    internal::{
+        GroupIdentity, Producer, ProducerConfig, ProducerRecord, RecordPrint, RecordSize, RefusedRecord, Sent, Step,
+        TopicHandle, Waker, codes::*,
+    },
 };
 
 use crate::{

@@ -2,8 +2,11 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    GroupIdentity, OffsetToCommit, Result, TopicPartition,
-    codes::{INVALID_RECORD, MESSAGE_TOO_LARGE},
+    OffsetToCommit, Result, TopicPartition,
+    internal::{
+        GroupIdentity,
+        codes::{INVALID_RECORD, MESSAGE_TOO_LARGE},
+    },
 };
 
 use crate::{

@@ -1,7 +1,7 @@
 //! A delayed response, for a request that waits for other group members.
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millstream_cluster::{Result, Waker};
+use millstream_cluster::{Result, internal::Waker};
 
 /// A one-shot response slot, shared by the cluster and the waiting client.
 #[derive(Clone)]

@@ -4,7 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_cluster::{Result, TopicId, TopicInfo, TopicPartition, codes::*};
+use millstream_cluster::{Result, TopicId, TopicInfo, TopicPartition, internal::codes::*};
 
 use crate::{
     errors::{ToError, unknown_partition},

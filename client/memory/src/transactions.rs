@@ -1,7 +1,10 @@
 //! The transaction coordinator: transactional IDs, their current producers and their open transactions.
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, Result, TopicPartition, codes::*};
+use millstream_cluster::{
+    ErrorClass, OffsetToCommit, Result, TopicPartition,
+    internal::{GroupIdentity, codes::*},
+};
 
 use crate::{broker::Broker, errors::ToError, groups::check_sizes};
 

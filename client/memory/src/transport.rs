@@ -4,7 +4,7 @@
 //! delivers later, and `Link::poll` returns its response.
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millstream_cluster::{ClusterError, Result, Waker};
+use millstream_cluster::{ClusterError, Result, internal::Waker};
 
 pub use crate::errors::NetworkError;
 use crate::{
@@ -28,16 +28,19 @@ pub trait Network: Send + Sync {
     fn fetches_former_end(&self) -> bool;
 }
 
-/// A client's connection. `number` increases each time the client reconnects.
+/// A client's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection {
+    /// Identifies the client within its cluster.
     pub client: u64,
+    /// Increases each time the client reconnects.
     pub number: u32,
 }
 
 /// The outcome of a blocking request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
+    /// The response has arrived.
     Answered,
     /// The request never arrived.
     RequestLost,
@@ -47,6 +50,7 @@ pub enum Delivery {
 
 /// A request in transit, and later its response.
 pub trait Message: Send {
+    /// Returns the type of the request.
     fn kind(&self) -> RequestKind;
     /// Describes the request without payloads.
     fn describe(&self) -> String;

@@ -292,7 +292,7 @@ fn agent(endpoint: &Endpoint) -> Result<Agent, ConnectError> {
 }
 
 fn signer(endpoint: &Endpoint) -> Result<Signer<Credential>, ConnectError> {
-    let context = millstream::aws_context().map_err(ConnectError::fatal)?;
+    let context = millstream::internal::aws_context().map_err(ConnectError::fatal)?;
     let region = endpoint.parameter("region").or(region_of(&endpoint.host));
     let region = (region.map(str::to_owned))
         .or_else(|| context.env_var("AWS_REGION"))

@@ -12,10 +12,11 @@ use std::{
 
 use millstream::{
     cluster::{
-        ClusterError, ErrorClass, codes,
-        memory::{MemoryClusterConfig, RequestKind, SystemClock, transport},
+        ClusterError, ErrorClass,
+        memory::{MemoryClusterConfig, RequestKind, SystemClock},
     },
     connect::{ConnectError, Recovery, Sink, SinkOptions, SinkPartition, SinkRecord, SinkWriter, Source, SourceReader},
+    internal::{cluster::codes, memory::transport},
     prelude::*,
 };
 use tempfile::TempDir;

@@ -65,7 +65,7 @@ impl<const FIFO: bool> ElasticMq<FIFO> {
         let config = ureq::Agent::config_builder().proxy(None).max_idle_connections(THREADS);
         let agent = ureq::Agent::from(config.max_idle_connections_per_host(THREADS).build());
         let credentials = StaticCredentialProvider::new("dummy", "dummy");
-        let context = millstream::aws_context().unwrap();
+        let context = millstream::internal::aws_context().unwrap();
         let signer = Signer::new(context, credentials, RequestSigner::new("sqs", "elasticmq"));
         let runtime = Handle::current();
         let call = |action: &str, mut body: Value| {

@@ -39,7 +39,7 @@ impl MockSqs {
         let (certificates, listener) = (Certificates::create(), TcpListener::bind("127.0.0.1:0").unwrap());
         let key = PrivateKeyDer::from_pem_file(certificates.path("server.key")).unwrap();
         let chain = vec![CertificateDer::from_pem_file(certificates.path("server.crt")).unwrap()];
-        let config = ServerConfig::builder_with_provider(millstream::crypto_provider().unwrap());
+        let config = ServerConfig::builder_with_provider(millstream::internal::crypto_provider().unwrap());
         let config = config
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{PayloadError, Position, Settings, Subscription, TaskFacts};
-use crate::cluster::{TaskId, TopicPartition, classic::JoinedMember};
+use crate::cluster::{TaskId, TopicPartition, internal::classic::JoinedMember};
 
 /// A member with a valid subscription.
 pub(super) struct Member<'a> {

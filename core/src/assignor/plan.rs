@@ -9,7 +9,7 @@ use super::{
     standbys::assign_standbys,
     threads::{MemberTasks, assign_members},
 };
-use crate::cluster::{QueryEndpoint, TaskId, TopicPartition, classic::JoinedMember};
+use crate::cluster::{QueryEndpoint, TaskId, TopicPartition, internal::classic::JoinedMember};
 
 /// Assigns the tasks. `wall_ms` is the leader's wall-clock time.
 pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, settings: &Settings, wall_ms: i64) -> Plan {

@@ -1,6 +1,6 @@
 //! Maps each error class, at each step of a commit, to a recovery action.
 
-use crate::cluster::codes::{ILLEGAL_GENERATION, STALE_MEMBER_EPOCH};
+use crate::cluster::internal::codes::{ILLEGAL_GENERATION, STALE_MEMBER_EPOCH};
 use crate::{
     cluster::{ClusterError, ErrorClass},
     mutants::{Mutant, is_injected},

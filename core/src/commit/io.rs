@@ -1,6 +1,9 @@
 //! The I/O interface of the commit protocol.
 
-use crate::cluster::{ClusterError, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step};
+use crate::cluster::{
+    ClusterError, OffsetToCommit,
+    internal::{GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
+};
 
 type Result<T> = std::result::Result<T, ClusterError>;
 

@@ -160,7 +160,6 @@ impl Bound {
 }
 
 /// The limit for the transactions of one thread.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct TransactionLimit {
     timeout: Duration,

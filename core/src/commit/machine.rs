@@ -9,9 +9,12 @@ use super::{
     Attempt, CommitIo,
     classify::{FailedStep, Recovery, is_stale_epoch, recovery_for},
 };
-use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID, UNSTABLE_OFFSET_COMMIT};
+use crate::cluster::internal::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID, UNSTABLE_OFFSET_COMMIT};
 use crate::{
-    cluster::{ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step},
+    cluster::{
+        ClusterError, ErrorClass, OffsetToCommit,
+        internal::{GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
+    },
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
 };

@@ -24,6 +24,5 @@ mod tests;
 
 pub use attempt::Attempt;
 pub use io::CommitIo;
-#[doc(hidden)]
 pub use limit::TransactionLimit;
 pub use machine::{CommitMachine, CommitStep, Outcome, Settings};

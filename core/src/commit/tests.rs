@@ -4,9 +4,11 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::*;
 use crate::cluster::{
-    ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step,
-    TopicPartition,
-    codes::{COORDINATOR_NOT_AVAILABLE, UNSTABLE_OFFSET_COMMIT},
+    ClusterError, ErrorClass, OffsetToCommit, TopicPartition,
+    internal::{
+        GroupIdentity, GroupRequest, GroupResponse, RequestId, Step,
+        codes::{COORDINATOR_NOT_AVAILABLE, UNSTABLE_OFFSET_COMMIT},
+    },
 };
 
 /// After an aborted transaction, the task's next owner commits the same offsets. If the first owner took that for its

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{TopicInfo, TopologyDescription};
+use crate::cluster::{TopicInfo, internal::TopologyDescription};
 
 /// The differences between the group's topology and a new one.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -132,7 +132,7 @@ fn normalized(topology: &TopologyDescription) -> TopologyDescription {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{CopartitionGroup, SubtopologyDescription};
+    use crate::cluster::internal::{CopartitionGroup, SubtopologyDescription};
 
     fn topic(name: &str, configs: &[(&str, &str)]) -> TopicInfo {
         TopicInfo::new(name, 0, -1, configs)

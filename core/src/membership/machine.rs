@@ -5,8 +5,8 @@
 use super::{Action, GroupStatus, MemberConfig, StatusCode, audit::Audit, requests, tasks};
 use crate::{
     cluster::{
-        ClusterError, ErrorClass, GroupIdentity, HeartbeatResponse, MemberDescription, Result, TaskLists,
-        codes::GROUP_ID_NOT_FOUND,
+        ClusterError, ErrorClass, Result,
+        internal::{GroupIdentity, HeartbeatResponse, MemberDescription, TaskLists, codes::GROUP_ID_NOT_FOUND},
     },
     mutants::{Mutant, is_injected},
 };
@@ -200,7 +200,6 @@ impl Membership {
     }
 
     /// Returns the assigned tasks, whether or not the member owns them yet.
-    #[doc(hidden)]
     pub fn target(&self) -> &TaskLists {
         &self.target
     }

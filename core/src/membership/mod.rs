@@ -10,9 +10,7 @@
 //! - the assignment and the member epoch change independently, so the member compares task lists and not epochs;
 //! - only heartbeats deliver changes, so they are frequent while the group is unsettled (see [`Timing`]).
 mod audit;
-#[doc(hidden)]
 pub mod changes;
-#[doc(hidden)]
 pub mod classic;
 mod machine;
 mod requests;
@@ -26,7 +24,10 @@ use std::sync::Arc;
 pub use machine::Membership;
 pub use timing::Timing;
 
-use crate::cluster::{ClusterError, HeartbeatRequest, TaskLists, TopologyDescription};
+use crate::cluster::{
+    ClusterError,
+    internal::{HeartbeatRequest, TaskLists, TopologyDescription},
+};
 
 /// A member's configuration. It must not change, or the broker would rebalance the group.
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ pub struct MemberConfig {
 pub enum Action {
     /// Send this heartbeat and pass the result to the next `step`. At most one is in flight.
     Send(HeartbeatRequest),
-    /// Request this member's [description](crate::cluster::GroupRequest::DescribeMember) and pass the result to
+    /// Request this member's [description](crate::cluster::internal::GroupRequest::DescribeMember) and pass the result to
     /// [`Membership::described`]. No heartbeat is in flight meanwhile.
     Describe,
     /// Stop, commit (with [`Membership::identity`], which is still valid) and close these tasks. Once no commit is in
@@ -103,7 +104,6 @@ pub enum StatusCode {
 }
 
 impl StatusCode {
-    #[doc(hidden)]
     pub fn of(code: i8) -> Self {
         match code {
             0 => Self::StaleTopology,

@@ -1,6 +1,6 @@
 //! Builds the heartbeat requests that join, stay in and leave a streams group.
 use super::MemberConfig;
-use crate::cluster::{HeartbeatRequest, TaskLists};
+use crate::cluster::internal::{HeartbeatRequest, TaskLists};
 
 pub(super) const JOIN: i32 = 0;
 const LEAVE: i32 = -1;

@@ -1,5 +1,5 @@
 //! Set operations on task lists, applied separately to active, standby and warm-up tasks.
-use crate::cluster::{TaskId, TaskLists};
+use crate::cluster::{TaskId, internal::TaskLists};
 
 pub(super) fn difference(a: &TaskLists, b: &TaskLists) -> TaskLists {
     combine(a, b, |a, b| {

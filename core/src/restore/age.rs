@@ -27,7 +27,7 @@ pub fn is_too_old(age_ms: i64, deletions_kept_ms: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{cluster::TopicPartition, restore::ChangelogBounds, state::StoreIndex};
+    use crate::{cluster::TopicPartition, restore::ChangelogBounds, state::internal::StoreIndex};
 
     #[test]
     fn checkpoint_within_one_offset_of_the_end_has_no_gaps() {

@@ -6,14 +6,18 @@
 use std::{collections::VecDeque, rc::Rc};
 
 use crate::{
-    cluster::RecordBatch,
+    cluster::internal::RecordBatch,
     dsl::{
-        engine::{RawRecord, repeats},
+        engine::RawRecord,
+        internal::{StoreKeys, changes, repeats},
         serde::SerdeError,
-        topology::{StoreKeys, Topology, changes},
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
-    state::{MergeValues, NoChangelog, Rekeying, StateError, StoreSpec, TaskDatabase, TaskState, unstaged},
+    state::{
+        StateError, StoreSpec,
+        internal::{MergeValues, NoChangelog, Rekeying, TaskDatabase, TaskState, unstaged},
+    },
     task::partition_of,
 };
 

@@ -9,9 +9,9 @@ use std::rc::Rc;
 use super::keys::{MigrationFailure, PAGE_KEYS};
 use crate::{
     cluster::TopicPartition,
-    dsl::topology::StoreKeys,
+    dsl::internal::StoreKeys,
     error::{Error, ErrorKind, Result},
-    state::{Rekeying, unstaged},
+    state::internal::{Rekeying, unstaged},
     task::{ChangelogWriter, MovePhase, Output, Task, partition_of},
 };
 
@@ -148,7 +148,7 @@ impl Mover {
             (Some(MovePhase::Drain), _) => return Ok(self.enter_phase(task, Some(MovePhase::Align), MoveStep::Again)),
             (Some(MovePhase::Merge) | None, _) => {
                 // Reopening the task checks every key, and so verifies the move.
-                task.keys_checked = false;
+                task.set_keys_checked(false);
                 return Ok(self.enter_phase(task, None, MoveStep::Reopen));
             }
             (Some(phase), Some(peers)) => (phase, Peers(peers)),
@@ -165,7 +165,7 @@ impl Mover {
             // and would initialize its processors while these rows still have temporary keys.
             MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
             MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
-                task.keys_checked = false;
+                task.set_keys_checked(false);
                 Ok(self.enter_phase(task, Some(MovePhase::Merge), MoveStep::Reopen))
             }
             _ => Ok(MoveStep::Wait),

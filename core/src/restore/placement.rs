@@ -2,12 +2,12 @@
 
 use crate::{
     dsl::{
-        engine::{RawRecord, murmur2},
+        engine::RawRecord,
+        internal::{StoreKeys, murmur2},
         serde::SerdeError,
-        topology::StoreKeys,
     },
     error::Result,
-    state::{ChangelogRecord, LiveRows, TaskDatabase, unstaged},
+    state::internal::{ChangelogRecord, LiveRows, TaskDatabase, unstaged},
     task::partition_of,
 };
 

@@ -11,17 +11,19 @@ use std::{
 };
 
 use crate::{
-    cluster::{RecordBatch, TaskId, TopicPartition},
+    cluster::{TaskId, TopicPartition, internal::RecordBatch},
     dsl::{
-        engine::{
-            Collector, CollectorError, GraphOptions, GraphPart, Handlers, HeaderSource, OutgoingRecord, ProcessError,
-            ProcessErrorKind, RawHeaders, RawRecord, SinkTopic, SourceIndex, TaskEnvironment, TaskGraph,
+        engine::{Handlers, HeaderSource, ProcessError, ProcessErrorKind, RawHeaders, RawRecord},
+        internal::{
+            Collector, CollectorError, GraphOptions, GraphPart, OutgoingRecord, SinkTopic, SourceIndex,
+            TaskEnvironment, TaskGraph,
         },
         topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     state::{
-        ChangeLogger, GlobalReader, Headers, StateEngine, StateError, StoreIndex, StoreSpec, TaskOptions, TaskState,
+        Headers, StateEngine, StateError, StoreSpec,
+        internal::{ChangeLogger, GlobalReader, StoreIndex, TaskOptions, TaskState},
     },
     task::{at_record, task_name},
 };
@@ -124,7 +126,7 @@ impl Replay {
         };
         let (store, committed_time) = (&*self.store_name, self.committed_time);
         let options = GraphOptions::standalone(GraphPart::SourceTable { store, committed_time });
-        let graph = self.topology.instantiate(environment, options);
+        let graph = self.topology.plan().instantiate(environment, options);
         graph.map_err(|e| restore_error(ErrorKind::Topology).caused_by(*e))
     }
 }

@@ -4,14 +4,17 @@ use std::sync::Arc;
 
 use super::{ChangelogBounds, Lost, Replay, StorePlan, keys::with_current_keys};
 use crate::{
-    cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
-    dsl::{engine::repeats, topology::StoreKeys},
+    cluster::{
+        ErrorClass, StartOffset, TopicPartition,
+        internal::{Consumer, Fetched, RecordBatch},
+    },
+    dsl::internal::{StoreKeys, repeats},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
     state::{
-        ChangelogRecord, CommittedView, Headers, Rekeying, StateError, StoreIndex, StoreKind, TaskDatabase,
-        is_reload_marker,
+        Headers, StateError, StoreKind,
+        internal::{ChangelogRecord, CommittedView, Rekeying, StoreIndex, TaskDatabase, is_reload_marker},
     },
 };
 

@@ -7,13 +7,15 @@ use millstream_memory::MemoryCluster;
 use super::*;
 use crate::{
     cluster::{
-        Cluster, Consumer, ConsumerConfig, GroupIdentity, Isolation, NoopWaker, Producer, ProducerConfig,
-        ProducerRecord, Sent, Step, TopicPartition,
+        Cluster, Isolation, TopicPartition,
+        internal::{
+            Consumer, ConsumerConfig, GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, Sent, Step,
+        },
     },
     error::ErrorKind,
     state::{
-        Headers, LoggedHeaders, NoChangelog, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskDatabase,
-        TaskState,
+        Headers, StateEngine, StoreBackend, StoreKind, StoreSpec,
+        internal::{LoggedHeaders, NoChangelog, StoreIndex, TaskDatabase, TaskState},
     },
 };
 
@@ -281,7 +283,7 @@ fn rows_without_a_checkpoint_are_wiped() {
     let mut p = producer(&cluster);
     write_transaction(p.as_mut(), &[("b", Some("2"))], true);
     let state = TaskState::new(database(), Rc::new(NoChangelog), 0);
-    let context = crate::state::RecordContext {
+    let context = crate::state::internal::RecordContext {
         topic: "in".into(),
         partition: 0,
         offset: 0,

@@ -40,6 +40,5 @@ pub use output::{
     ChangelogWriter, KnownCounts, LimitLookup, Output, ProducerFactory, SizeLimits, Sticky, TaskCollector,
     partition_of, retention_tombstone_key,
 };
-#[doc(hidden)]
 pub use running::{Blocked, waits};
 pub use running::{Phase, Task, TaskParts, with_rejected_timestamp};

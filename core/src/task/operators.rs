@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::failure::failure;
 use crate::{
     cluster::TaskId,
-    dsl::engine::{ProcessError, TaskGraph},
+    dsl::{engine::ProcessError, internal::TaskGraph},
     error::Error,
 };
 

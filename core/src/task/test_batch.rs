@@ -1,6 +1,6 @@
 //! A record batch for unit tests.
 use crate::{
-    cluster::RecordBatch,
+    cluster::internal::RecordBatch,
     dsl::engine::{RawHeaders, RawRecord},
 };
 

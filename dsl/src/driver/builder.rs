@@ -13,7 +13,7 @@ use crate::{engine::Handlers, topology::Topology, window::whole_millis};
 /// Builds a [`TopologyTestDriver`]; every setting has a default.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.table_with::<String, i64>("in", Materialized::named("rows")).to_stream().to("out");
@@ -57,7 +57,7 @@ impl<'t> DriverBuilder<'t> {
     /// Sets the application ID, which prefixes internal topic names. Default: `app`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -78,7 +78,7 @@ impl<'t> DriverBuilder<'t> {
     /// after each record, so a cache only merges updates caused by the same record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let tens = |n: &i64| (0..*n).collect::<Vec<i64>>();
@@ -101,7 +101,7 @@ impl<'t> DriverBuilder<'t> {
     /// clock. Default: 0.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -121,7 +121,7 @@ impl<'t> DriverBuilder<'t> {
     /// empty topics in turn, in unspecified order. Default: zero (no wait).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
     /// builder.stream::<String, i64>("in").merge(&builder.stream("other")).to("out");
@@ -146,7 +146,7 @@ impl<'t> DriverBuilder<'t> {
     /// override the interval.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
     /// let windows = TimeWindows::of(seconds(10));
@@ -175,7 +175,7 @@ impl<'t> DriverBuilder<'t> {
     /// Sets the deserialization, processing and production error handlers. Default: the call returns the error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -195,9 +195,9 @@ impl<'t> DriverBuilder<'t> {
     /// Sets the storage engine for state stores. Default: in memory.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// use millstream_state::{MemoryDisk, StateEngine};
+    /// use millstream_state::{internal::MemoryDisk, StateEngine};
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let topology = builder.build()?;
@@ -219,7 +219,7 @@ impl<'t> DriverBuilder<'t> {
     /// [`advance_wall_clock`](TopologyTestDriver::advance_wall_clock). By default, `pipe` completes all calls.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let hangs = |_| std::future::pending::<Result<i64, BoxError>>();
@@ -238,7 +238,7 @@ impl<'t> DriverBuilder<'t> {
     /// Starts the topology: opens stores, initializes processors.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");

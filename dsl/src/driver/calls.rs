@@ -92,7 +92,7 @@ impl TopologyTestDriver {
     /// Returns the error that stopped the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let hangs = |_| std::future::pending::<Result<(), BoxError>>();

@@ -6,7 +6,10 @@ use std::{
     rc::Rc,
 };
 
-use millstream_state::{ChangeLogger, Headers, StoreIndex};
+use millstream_state::{
+    Headers,
+    internal::{ChangeLogger, StoreIndex},
+};
 
 use super::{
     feeds::{TopicSource, TopicSources},

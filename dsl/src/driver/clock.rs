@@ -56,7 +56,7 @@ pub(super) struct DriverClock {
 impl DriverClock {
     /// Creates the clock, or returns `None` if the topology has nothing to order.
     pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
-        let plan = topology.order_plan();
+        let plan = topology.plan().order_plan();
         let upstream = |lane: &Lane| {
             let writers = plan.writers.iter().filter(|writer| lane.topics.contains(&writer.topic));
             Vec::from_iter(writers.flat_map(|writer| &writer.lanes).map(|lane| (*lane, true)))

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use millstream_state::{STATE_MEMORY_BYTES, StateEngine, StoreSpec, TaskOptions, TaskState, row_cache_bytes};
+use millstream_state::{
+    StateEngine, StoreSpec,
+    internal::{STATE_MEMORY_BYTES, TaskOptions, TaskState, row_cache_bytes},
+};
 
 use super::{
     calls::Calls,
@@ -131,7 +134,8 @@ impl Core {
         let sinks = topology.subtopologies().iter().flat_map(|s| &s.sinks);
         let sinks: Vec<String> = sinks.map(|topic| topic.full_name(id)).collect();
 
-        let dead_letters = settings.handlers.dead_letter_topic.is_some() || !topology.dead_letter_topics().is_empty();
+        let dead_letters =
+            settings.handlers.dead_letter_topic.is_some() || !topology.plan().dead_letter_topics().is_empty();
         let capture = Rc::new(Capture::new(&sinks, &changelogs));
         let database = settings.state.open_task(TASK_ID, &specs)?;
         // These are the options of an instance with one task and the default `state_memory_bytes`.
@@ -150,7 +154,7 @@ impl Core {
             handlers: settings.handlers,
             wall_clock_ms: settings.wall_clock_ms,
         };
-        let graph = topology.instantiate(environment, GRAPH_OPTIONS)?;
+        let graph = topology.plan().instantiate(environment, GRAPH_OPTIONS)?;
         if settings.wall_clock_ms == 0 {
             let today_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, whole_millis);
             graph.context.earliest_now_ms.set(today_ms);
@@ -365,7 +369,7 @@ impl Core {
     /// Returns the stream time that `close_when_idle` gives at the current wall-clock time.
     pub(super) fn idle_time(&self) -> Option<i64> {
         let delay = self.idle_delay_ms.filter(|_| self.inputs.borrow().heap.is_empty())?;
-        let bounds = self.topology.order_plan().sort_bounds.values();
+        let bounds = self.topology.plan().order_plan().sort_bounds.values();
         let delay = bounds.copied().map(whole_millis).fold(delay, i64::max);
         Some(self.wall_clock_ms.get().saturating_sub(delay))
     }
@@ -408,7 +412,7 @@ impl Core {
         self.advance_time(Some(-1))?;
         let clocks = self.graph.clocks();
         clocks.end_timers(true);
-        let result = (0..self.topology.timer_passes()).try_for_each(|_| match clocks.pending_until(true)? {
+        let result = (0..self.topology.plan().timer_passes()).try_for_each(|_| match clocks.pending_until(true)? {
             Some(time) => self.advance_time(Some(time)),
             None => Ok(()),
         });

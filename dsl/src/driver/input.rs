@@ -19,7 +19,7 @@ use crate::window::whole_millis;
 /// A typed handle for piping records into a source topic. Cheap to create and independent of other handles.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use std::time::Duration;
 /// let builder = StreamsBuilder::exact();
@@ -70,7 +70,7 @@ impl<K, V> TestInput<K, V> {
     /// adding `advance` per record. Default: the driver's wall clock.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -93,7 +93,7 @@ impl<K, V> TestInput<K, V> {
     /// or from [`auto_advance`](Self::auto_advance).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
@@ -114,7 +114,7 @@ impl<K, V> TestInput<K, V> {
     /// Like [`pipe`](Self::pipe), but borrows the key and value to avoid allocating.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -139,7 +139,7 @@ impl<K, V> TestInput<K, V> {
     /// clock does not change.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -162,7 +162,7 @@ impl<K, V> TestInput<K, V> {
     /// Adds a header to the next record. Add more with [`InputRecord::header`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -228,7 +228,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// Sets the timestamp in milliseconds since the epoch. Default: the handle's clock.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -246,7 +246,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// Adds a header.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -265,7 +265,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// Pipes the record; see [`TestInput::pipe`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -287,7 +287,7 @@ impl<K, V> InputRecord<'_, K, V> {
     /// Like [`pipe`](Self::pipe), but borrows the key and value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");

@@ -5,7 +5,7 @@
 //! record, which flushes the record caches.
 use std::{rc::Rc, time::Duration};
 
-use millstream_state::{Header, Headers, StoreKind, StoreSpec, TaskState};
+use millstream_state::{Header, Headers, StoreKind, StoreSpec, internal::TaskState};
 
 mod builder;
 mod calls;
@@ -67,7 +67,7 @@ impl From<ProducedRef<'_>> for ProducedRecord {
 /// Runs a [`Topology`] in this thread, without Kafka.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let counts = builder.stream::<String, String>("words").group_by(|_, word: &String| word.clone()).count_with("counts");
@@ -111,7 +111,7 @@ impl TopologyTestDriver {
     /// Creates a driver with default settings. Use [`TopologyTestDriver::builder`] to change them.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
@@ -130,7 +130,7 @@ impl TopologyTestDriver {
     /// Returns a builder for setting the application ID, record cache, wall clock and error handlers.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -146,7 +146,7 @@ impl TopologyTestDriver {
     /// Creates a typed handle that pipes records into a source topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -173,7 +173,7 @@ impl TopologyTestDriver {
     /// Creates a typed handle that reads the records of a topic, each once.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -201,7 +201,7 @@ impl TopologyTestDriver {
     /// Returns a typed view for reading and writing a key-value store from outside the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
@@ -236,7 +236,7 @@ impl TopologyTestDriver {
     /// Creates a typed view of a window store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
@@ -265,14 +265,14 @@ impl TopologyTestDriver {
             codec: codec(name, key, value),
             store,
             window_size_ms,
-            varying: Box::new(self.core.topology.varying_windows(name)),
+            varying: Box::new(self.core.topology.plan().varying_windows(name)),
         })
     }
 
     /// Creates a typed view of a session store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
@@ -304,7 +304,7 @@ impl TopologyTestDriver {
     /// Creates a typed view of a versioned store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
@@ -338,7 +338,7 @@ impl TopologyTestDriver {
     /// Returns a store's specification: its kind, backend, caching and logging.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::LostState);
@@ -360,7 +360,7 @@ impl TopologyTestDriver {
     /// [`input`](Self::input).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
@@ -376,7 +376,7 @@ impl TopologyTestDriver {
     /// Like [`pipe`](Self::pipe), with a timestamp in milliseconds since the epoch.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -400,7 +400,7 @@ impl TopologyTestDriver {
     /// or headers, use [`output`](Self::output).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -419,7 +419,7 @@ impl TopologyTestDriver {
     /// milliseconds since the epoch.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::driver::DriverError;
     /// let builder = StreamsBuilder::exact();
@@ -459,7 +459,7 @@ impl TopologyTestDriver {
     /// Advances the wall clock, runs due wall-clock punctuations, commits, and processes records that were waiting.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::WallClock);
@@ -534,7 +534,7 @@ impl TopologyTestDriver {
     /// a periodic timer ends.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let reports = builder.stream::<String, i64>("in").process_keyed("total", |total: &mut i64, event, out| {
@@ -563,7 +563,7 @@ impl TopologyTestDriver {
     /// [as set](DriverBuilder::initial_wall_clock_ms), and only advances explicitly.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -579,7 +579,7 @@ impl TopologyTestDriver {
     /// Returns all retained output, repartition and changelog records in the order produced, whether read or not.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts").to_stream().to("out");
@@ -599,7 +599,7 @@ impl TopologyTestDriver {
     /// Calls `f` with each retained record in the order produced, without copying. `f` must not use the driver.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -619,7 +619,7 @@ impl TopologyTestDriver {
     /// Returns the retained records of one topic, in the order produced.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts").to_stream().to("out");
@@ -643,7 +643,7 @@ impl TopologyTestDriver {
     /// Discards all records produced so far, for example during test setup. Output handles no longer see them.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -663,7 +663,7 @@ impl TopologyTestDriver {
     /// Stops retaining output, repartition and changelog records, to bound memory in benchmarks and long runs.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts").to_stream().to("out");
@@ -684,7 +684,7 @@ impl TopologyTestDriver {
     /// Passes each new record for `topic` to `f` instead of retaining it. `f` must not use the driver.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -708,7 +708,7 @@ impl TopologyTestDriver {
     /// Returns the number of records that operators dropped, such as late records and those with null keys.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
@@ -734,7 +734,7 @@ impl TopologyTestDriver {
     /// [`finish`](Self::finish), or when the driver is closed or dropped.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(minutes(1)).grace(seconds(1));
@@ -754,7 +754,7 @@ impl TopologyTestDriver {
     /// record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -773,7 +773,7 @@ impl TopologyTestDriver {
     /// Returns the untyped stores. For typed views, see [`TopologyTestDriver::key_value_store`] and related methods.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
@@ -796,7 +796,7 @@ impl TopologyTestDriver {
     /// Closes the processors.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Connection(std::sync::mpsc::Sender<&'static str>);

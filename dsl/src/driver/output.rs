@@ -34,7 +34,7 @@ pub struct OutputRecord<K, V> {
 /// A typed handle that reads each record of a topic once, in order. Handles for the same topic share a position.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.stream::<String, i64>("in").to("out");
@@ -76,7 +76,7 @@ impl<K, V> TestOutput<K, V> {
     /// Returns whether everything has been read.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").filter(|_, n| *n > 0).to("out");
@@ -96,7 +96,7 @@ impl<K, V> TestOutput<K, V> {
     /// Returns the number of unread records.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -118,7 +118,7 @@ impl<K, V> TestOutput<K, V> {
     /// Returns the next record with its timestamp and headers, or `None` if all have been read.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -156,7 +156,7 @@ impl<K, V> TestOutput<K, V> {
     /// Returns all records that have not been read.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -181,7 +181,7 @@ impl<K, V> TestOutput<K, V> {
     /// Returns keys and values of all records that have not been read.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -204,7 +204,7 @@ impl<K, V> TestOutput<K, V> {
     /// Returns values of all records that have not been read.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");

@@ -30,7 +30,7 @@ impl TopologyTestDriver {
         let (name, topology, state) = (store.store_name(), &self.core.topology, self.state()?);
         let preview = || -> std::result::Result<_, BoxError> {
             let format = store.format(topology)?;
-            let Some((rows, assembler)) = state.key_value(name).zip(topology.assembler(name)) else {
+            let Some((rows, assembler)) = state.key_value(name).zip(topology.plan().assembler(name)) else {
                 return Ok(None);
             };
             let request = assembler.preview_request(&format.key(key)?.bytes, record)?;
@@ -58,7 +58,7 @@ impl TopologyTestDriver {
         let bytes = match (
             state.key_value(name),
             state.versioned(name),
-            topology.assembler(name),
+            topology.plan().assembler(name),
             as_of,
         ) {
             (Some(rows), _, Some(assembler), _) => {

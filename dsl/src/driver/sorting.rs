@@ -41,7 +41,7 @@ pub(super) struct Sorting {
 impl Sorting {
     /// Returns `None` if no source is sorted.
     pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph, wall_ms: i64) -> Option<Self> {
-        let plan = topology.order_plan();
+        let plan = topology.plan().order_plan();
         let source = |topic| Source {
             bound_ms: plan.sort_bound(topic).map_or(0, whole_millis),
             is_sorted: plan.sort_bound(topic).is_some(),

@@ -1,7 +1,7 @@
 //! Typed views of the stores of a driver.
 use std::rc::Rc;
 
-use millstream_state::{
+use millstream_state::internal::{
     KeyValueStore, RecordContext, SessionStore, VersionedRow, VersionedStore, WindowStore, keep_headers,
 };
 
@@ -47,7 +47,7 @@ impl<K, V> Codec<K, V> {
 /// A key-value store of the topology.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -80,7 +80,7 @@ impl<K, V> KeyValueView<K, V> {
     /// Returns the value of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -102,7 +102,7 @@ impl<K, V> KeyValueView<K, V> {
     /// Returns a key's value and timestamp (milliseconds since the epoch; -1 if the store has no timestamps).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -127,7 +127,7 @@ impl<K, V> KeyValueView<K, V> {
     /// Returns every row in the order of the key bytes.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -150,7 +150,7 @@ impl<K, V> KeyValueView<K, V> {
     /// Returns rows from `lo` to `hi`, both inclusive, in the order of the key bytes.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -183,7 +183,7 @@ impl<K, V> KeyValueView<K, V> {
     /// epoch.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let known = builder.stream::<String, i64>("in-orders").group_by_key().count_with("orders");
@@ -217,7 +217,7 @@ impl<K, V> KeyValueView<K, V> {
     /// Returns the number of rows, which is an estimate for persistent stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
@@ -241,7 +241,7 @@ impl<K, V> KeyValueView<K, V> {
 /// A window store of the topology. Window ends are derived from the window size, not stored.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in").group_by_key();
@@ -270,7 +270,7 @@ impl<K, V> WindowView<K, V> {
     /// Returns the value of the window of a key that starts at `start_ms`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
@@ -297,7 +297,7 @@ impl<K, V> WindowView<K, V> {
     /// Returns windows of a key that start from `from_ms` to `to_ms`, both inclusive.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
@@ -327,7 +327,7 @@ impl<K, V> WindowView<K, V> {
     /// Returns every window of every key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
@@ -366,7 +366,7 @@ impl<K, V> WindowView<K, V> {
 /// A session store of the topology.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in").group_by_key();
@@ -391,7 +391,7 @@ impl<K, V> SessionView<K, V> {
     /// Returns the sessions of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
@@ -421,7 +421,7 @@ impl<K, V> SessionView<K, V> {
     /// Returns every session of every key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let visits = SessionWindows::of(minutes(30)).grace(seconds(0));
@@ -466,7 +466,7 @@ pub struct Version<V> {
 /// A versioned store of the topology.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
@@ -490,7 +490,7 @@ impl<K, V> VersionedView<K, V> {
     /// Returns the latest value of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));
@@ -513,7 +513,7 @@ impl<K, V> VersionedView<K, V> {
     /// Returns the value of a key that was valid at a time, in milliseconds since the epoch.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("prices").versioned(hours(1)));

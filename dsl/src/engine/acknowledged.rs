@@ -24,13 +24,11 @@ impl NodeScope<'_> {
 
 impl TaskGraph {
     /// Sets whether deletions are deferred, which is needed if output is written without a transaction.
-    #[doc(hidden)]
     pub fn defer_deletions(&self, defers: bool) {
         self.context.defers_deletions.set(defers);
     }
 
     /// Runs the hooks once all output is acknowledged. Returns true if a hook wrote to a store, which needs a commit.
-    #[doc(hidden)]
     pub fn output_acknowledged(&self) -> Result<bool, Box<ProcessError>> {
         self.hooks
             .acknowledged

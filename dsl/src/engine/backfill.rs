@@ -156,7 +156,6 @@ impl BackfillJob {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     /// Whether the planned back-fill has rows left.
     pub fn needs_backfill(&self) -> bool {

@@ -2,14 +2,13 @@
 //! The runtime flushes one cache at a time, so that it can measure how much work each flush causes.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::StoreIndex;
+use millstream_state::internal::StoreIndex;
 
 use super::{NodeScope, ProcessResult, SourceIndex, TaskContext, TaskGraph};
 
 type Flush = Rc<dyn Fn(&TaskContext) -> ProcessResult>;
 
 /// The record cache of a table.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct TableCache {
     store: StoreIndex,
@@ -103,7 +102,6 @@ impl TaskGraph {
     }
 
     /// Returns the record caches of tables, upstream ones first.
-    #[doc(hidden)]
     pub fn table_caches(&self) -> &[TableCache] {
         &self.hooks.caches
     }

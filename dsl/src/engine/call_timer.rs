@@ -70,7 +70,6 @@ impl Drop for TimedCall<'_> {
 
 impl TaskContext {
     /// Returns the duration and location of the longest call of a user function, and resets both.
-    #[doc(hidden)]
     pub fn take_longest_call(&self) -> Option<(Duration, String)> {
         let timer = &self.timer;
         Some((Duration::from_millis(timer.longest_ms.take()), timer.location.take()?))

@@ -3,7 +3,7 @@
 //! In a topology with ordered repartition, each output record has a *stamp*, which is its position in the time order.
 //! The record also belongs to a *lane*, which is the group of inputs that caused it. A task sends *promises* to the
 //! downstream tasks. A promise is a lower bound for the stamps of the task's future output.
-use millstream_state::{Headers, StoreIndex};
+use millstream_state::{Headers, internal::StoreIndex};
 
 use super::BoxError;
 use super::Stamp;
@@ -41,7 +41,7 @@ pub struct OutgoingRecord<'a> {
 millstream_record::opaque_debug!(OutgoingRecord<'a>);
 
 /// The destination of a task's output: the runtime's producer, or the test driver. Changelog writes go through
-/// `millstream_state::ChangeLogger` instead.
+/// `millstream_state::internal::ChangeLogger` instead.
 pub trait Collector {
     /// Sends one record.
     fn send(&self, record: OutgoingRecord<'_>) -> Result<(), CollectorError>;
@@ -49,16 +49,13 @@ pub trait Collector {
     fn partition_count(&self, topic: SinkTopic<'_>) -> Result<i32, CollectorError>;
     /// Returns the stamp and the lane that ordered repartition assigns to the current output. Set `is_new` if no input
     /// record caused the output. The returned stamp is then not lower than the task's promise.
-    #[doc(hidden)]
     fn stamp(&self, _is_new: bool) -> (Stamp, usize) {
         Default::default()
     }
     /// Sets the stamp and the lane of the following output, for example before the result of an async call.
-    #[doc(hidden)]
     fn set_stamp(&self, _stamp: (Stamp, usize)) {}
     /// Keeps the input of a call that a follower skips. `None` records that it could not be serialized. The input
     /// must fit into the changelog of `store`, where a promotion may have to write it.
-    #[doc(hidden)]
     fn withhold_call(
         &self,
         _operator: &str,
@@ -68,7 +65,6 @@ pub trait Collector {
         Ok(())
     }
     /// Sets the [distance](super::following::DELAYED) of the following output, and returns the previous one.
-    #[doc(hidden)]
     fn replace_distance(&self, _distance: Option<i64>) -> Option<i64> {
         None
     }

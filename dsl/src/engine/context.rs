@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, TaskState};
+use millstream_state::{Headers, internal::TaskState};
 
 use super::{
     BoxError, Collector, DropReason, DroppedRecords, ErrorsByTopic, ProcessError, ProcessErrorKind, TaskEnvironment,
@@ -203,7 +203,6 @@ impl TaskContext {
         self.is_global_update.set(false);
     }
     /// Sets the clock that operators see, without running punctuations.
-    #[doc(hidden)]
     pub fn set_wall_clock(&self, now_ms: i64) {
         self.wall_clock_ms.set(now_ms);
         self.report_drops(self.real_time_ms());

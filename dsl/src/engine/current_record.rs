@@ -7,7 +7,10 @@ use std::{
     rc::Rc,
 };
 
-use millstream_state::{Headers, RecordContext, SourceRecord, UpdateContext};
+use millstream_state::{
+    Headers,
+    internal::{RecordContext, SourceRecord, UpdateContext},
+};
 
 use super::poll::ForwardCause;
 use super::{ProcessError, RawRecord, TaskContext, error::Input};
@@ -192,7 +195,6 @@ impl TaskContext {
         }
         result
     }
-    #[doc(hidden)]
     pub fn current_time(&self) -> i64 {
         self.record.time.get()
     }

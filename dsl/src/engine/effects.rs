@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, SourceRecord};
+use millstream_state::{Headers, internal::SourceRecord};
 
 use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic, dead_letter};
 

@@ -1,7 +1,7 @@
 //! The resources that a task is built with.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::TaskState;
+use millstream_state::internal::TaskState;
 
 use super::{Collector, Handlers};
 

@@ -129,7 +129,7 @@ impl ProcessError {
 /// Formats an error and its causes, one per line, omitting causes whose text is already included.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::engine::{ProcessError, ProcessErrorKind, with_causes};
 /// let error = ProcessError::caused(ProcessErrorKind::UserFunction, &"prices".into(), "no such currency");

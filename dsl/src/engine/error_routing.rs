@@ -1,7 +1,7 @@
 //! Routes the errors of a task to its handlers and dead-letter topics.
 use std::{error::Error as _, sync::Arc};
 
-use millstream_state::{Headers, RecordContext, StateError};
+use millstream_state::{Headers, StateError, internal::RecordContext};
 
 use super::{
     Change, DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, LogAndContinue, ProcessError,

@@ -49,7 +49,6 @@ pub trait NodeFactory: Send + Sync {
     /// Creates the operator; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>>;
     /// Returns the serdes of a sink.
-    #[doc(hidden)]
     fn serdes(&self) -> Option<crate::serde::TopicSerdes> {
         None
     }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, StoreIndex};
+use millstream_state::{Headers, internal::StoreIndex};
 
 use super::{
     Around, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, Skipped, SourceIndex, TaskContext, TaskGraph,
@@ -164,7 +164,6 @@ impl Around for WithholdsCalls {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     pub fn skip_side_effects(&self, skips: bool) {
         self.context.following.is_silent.set(skips);

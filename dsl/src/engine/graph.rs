@@ -4,7 +4,7 @@ use std::{
     rc::Rc,
 };
 
-use millstream_state::{Headers, TaskState};
+use millstream_state::{Headers, internal::TaskState};
 
 use super::{
     Clocks, Deadlines, DroppedRecords, Marks, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort,
@@ -98,7 +98,6 @@ impl TaskGraph {
         self.entry(source).is_ok_and(|entry| entry.port.expect(next))
     }
     /// Returns the key as the source's serde would serialize it, if those bytes can differ from the record's key bytes.
-    #[doc(hidden)]
     pub fn reencoded_key(&self, source: SourceIndex, record: &RawRecord<'_>) -> Option<Vec<u8>> {
         let entry = self.entry(source).ok()?;
         entry.port.reencoded_key(&self.context, &entry.with_topic(record))
@@ -179,7 +178,6 @@ impl TaskGraph {
     }
     /// Like [`advance_wall_clock`](Self::advance_wall_clock), but stops if `has_time` returns false after a
     /// punctuation. The remaining ones stay due.
-    #[doc(hidden)]
     pub fn advance_wall_clock_while(
         &self,
         now_ms: i64,
@@ -245,7 +243,6 @@ impl TaskGraph {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     #[inline]
     pub fn context(&self) -> &TaskContext {

@@ -44,7 +44,7 @@ pub trait DeserializationHandler: Send + Sync {
     /// Decides whether to drop the record or stop the task.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::engine::{DeserializationHandler, ErrorContext, ProcessError, Response};
     /// let builder = StreamsBuilder::exact();
@@ -80,7 +80,7 @@ pub trait ProcessingHandler: Send + Sync {
     /// Decides whether to drop the record or stop the task.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::engine::{ErrorContext, ProcessError, ProcessingHandler, Response};
     /// let builder = StreamsBuilder::exact();
@@ -116,7 +116,7 @@ pub trait ProductionHandler: Send + Sync {
     /// Decides whether to drop the record or stop the task.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::{engine::{ErrorContext, ProcessError, ProductionHandler, Response}, serde::SerdeError};
     /// let builder = StreamsBuilder::exact();

@@ -85,7 +85,6 @@ impl SourceWrapper for AfterHistory {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     /// Makes `SkipHistory` drop the records whose stamp is before `cut_over`. `None` disables the filter.
     pub fn skip_output_before(&self, cut_over: Option<i64>) {

@@ -1,54 +1,58 @@
 //! Records, error handlers and processor wrappers, and the internal engine that runs the operator graph of a task.
 mod acknowledged;
 pub(crate) mod backfill;
-mod caches;
+pub(crate) mod caches;
 mod call_timer;
-#[doc(hidden)]
-pub mod calls;
-mod collector;
-mod context;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod calls;
+pub(crate) mod collector;
+pub(crate) mod context;
+#[allow(missing_docs, reason = "public only in `internal`")]
 mod current_record;
-mod dead_letter;
+pub(crate) mod dead_letter;
 pub(crate) mod deadlines;
 pub(crate) mod disorder;
 mod dropped;
 mod effects;
 mod encoded;
-mod environment;
+pub(crate) mod environment;
 mod error;
 mod error_routing;
 pub(crate) mod exact;
 pub(crate) mod factory;
-#[doc(hidden)]
-pub mod following;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod following;
+#[allow(missing_docs, reason = "public only in `internal`")]
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
 pub(crate) mod history;
 mod inherited;
 mod key_reuse;
-mod lanes;
+pub(crate) mod lanes;
 pub(crate) mod marks;
-#[doc(hidden)]
-pub mod mutants;
-mod options;
-mod partitioning;
+pub(crate) mod mutants;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod options;
+pub(crate) mod partitioning;
 pub(crate) mod placement;
+#[allow(missing_docs, reason = "public only in `internal`")]
 pub(crate) mod poll;
 mod punctuation;
-mod raw;
+pub(crate) mod raw;
 pub(crate) mod receiver;
 mod record;
-#[doc(hidden)]
-pub mod repeats;
+pub(crate) mod repeats;
 mod replay;
 pub(crate) mod requests;
 mod shared;
-mod source;
-mod source_errors;
+pub(crate) mod source;
+pub(crate) mod source_errors;
+#[allow(missing_docs, reason = "public only in `internal`")]
 pub(crate) mod time;
 mod topic;
-mod versioned_tables;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod versioned_tables;
 pub(crate) mod warnings;
 mod wrapper;
 
@@ -74,12 +78,10 @@ pub use topic::{InternalTopic, OffsetReset, TopicRef};
 pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
 
 // Public only for the runtime and for tests.
-#[doc(hidden)]
-pub use self::{
+pub(crate) use self::{
     caches::TableCache,
     collector::{Collector, CollectorError, NoOutput, OutgoingRecord, SinkIndex, SinkTopic},
     context::TaskContext,
-    dead_letter::send as send_dead_letter,
     deadlines::Deadlines,
     disorder::DisorderLog,
     environment::TaskEnvironment,
@@ -93,6 +95,6 @@ pub use self::{
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
     source::{Skipped, SourceFactory, SourcePort},
     source_errors::SourceErrors,
-    time::{Clocks, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
+    time::{Clocks, held::Held, schedule::DueUntil, stamp::Stamp},
     versioned_tables::CompleteUntil,
 };

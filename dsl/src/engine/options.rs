@@ -4,7 +4,6 @@ use std::sync::{Arc, atomic::AtomicU64};
 use super::{CompleteUntil, ProcessResult, TaskGraph, TopicRef, mutants::is_injected};
 
 /// The operators that a graph contains.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub enum GraphPart<'a> {
     /// A task of the sub-topology with this ID.
@@ -26,7 +25,6 @@ pub enum GraphPart<'a> {
 millstream_record::opaque_debug!(GraphPart<'a>);
 
 /// How a graph runs. There is no default, so that the runtime, a replay and the test driver each decide a new option.
-#[doc(hidden)]
 pub struct GraphOptions<'a> {
     pub part: GraphPart<'a>,
     /// Adds a header to each dead letter that says whether it can be replayed.

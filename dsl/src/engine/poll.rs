@@ -99,7 +99,6 @@ impl TaskContext {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     #[inline]
     pub fn has_async(&self) -> bool {

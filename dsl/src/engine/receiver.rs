@@ -23,7 +23,6 @@ pub trait TableReceiver<K, V> {
     /// Under at-least-once, the upstream operator may have forwarded a row for this key before a crash, and may not
     /// forward it again when the input is reprocessed. A downstream store can still have that row. Without this call,
     /// the row would never be deleted.
-    #[doc(hidden)]
     fn receive_omitted(&self, _cx: &TaskContext, _tombstone: Change<'_, K, V>) -> ProcessResult {
         Ok(())
     }

@@ -31,8 +31,8 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// [`no_headers`](crate::processor::ProcessorContext::no_headers).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`:
@@ -73,8 +73,8 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// Returns the same record with another value; the serialized key stays valid.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`:
@@ -101,8 +101,8 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// Returns the same record with another key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`:
@@ -129,8 +129,8 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// Returns the record with a new timestamp, in milliseconds since the epoch. Forwarding rejects a negative one.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: due in a minute.
@@ -153,8 +153,8 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// Returns the same record with other headers.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`:
@@ -182,7 +182,7 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     /// modified record has its own headers, and only a record forwarded unchanged shares them.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Marks;

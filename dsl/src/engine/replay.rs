@@ -6,7 +6,6 @@ use millstream_state::Headers;
 
 use super::{ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, TaskContext};
 
-#[doc(hidden)]
 impl TaskContext {
     /// Returns the wall-clock time, or the real start time of a replay. It is used to detect future timestamps and to
     /// throttle warnings.

@@ -100,7 +100,6 @@ impl Requests {
     }
 }
 
-#[doc(hidden)]
 impl TaskContext {
     /// Whether the task must commit its offset metadata even without input.
     pub fn starts_serving_requests(&self) -> bool {

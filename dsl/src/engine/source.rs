@@ -29,14 +29,12 @@ pub trait SourcePort {
         false
     }
     /// Returns the key as the source's serde would serialize it, if those bytes can differ from the record's key bytes.
-    #[doc(hidden)]
     fn reencoded_key(&self, _cx: &TaskContext, _record: &RawRecord<'_>) -> Option<Vec<u8>> {
         None
     }
     /// Returns whether the bytes can be decoded.
     fn can_read(&self, cx: &TaskContext, record: &RawRecord<'_>) -> bool;
     /// Passes a record that must not be processed to the handler. A request gets an error reply instead.
-    #[doc(hidden)]
     fn refuse(
         &self,
         cx: &TaskContext,
@@ -47,14 +45,12 @@ pub trait SourcePort {
         cx.deserialization_failed(error, raw, headers)
     }
     /// Reports a record that a warm start skips, so that the retries of a request are recognized.
-    #[doc(hidden)]
     fn skip(&self, _cx: &TaskContext, _raw: &RawRecord<'_>, _skipped: Skipped, _headers: &Headers) -> ProcessResult {
         Ok(())
     }
     /// Decodes and forwards. Advances the stream time of the task once the record has been read.
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
     /// Deserializes and forwards a record that has passed the checks of [`process`](Self::process) before.
-    #[doc(hidden)]
     fn forward_again(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> ProcessResult {
         self.process(cx, raw, raw.timestamp, headers)
     }
@@ -121,7 +117,6 @@ pub trait SourceFactory: Send + Sync {
     /// Creates the source; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>>;
     /// Returns the error handler and the dead-letter topic of the source, if it has its own.
-    #[doc(hidden)]
     fn errors(&self) -> Option<&super::SourceErrors> {
         None
     }

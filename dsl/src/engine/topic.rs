@@ -20,7 +20,7 @@ impl OffsetReset {
     /// Starts from the first record that is not older than `age`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let recent = Consumed::topic("clicks").offset_reset(OffsetReset::by_duration(hours(6)));
@@ -72,7 +72,7 @@ impl InternalTopic {
     /// Returns the full topic name, prefixed with the application ID.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -89,7 +89,7 @@ impl TopicRef {
     /// Returns the full topic name. Internal topics are prefixed with the application ID.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
@@ -107,7 +107,7 @@ impl TopicRef {
     /// Returns the name without the application ID, or the text of a pattern.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
@@ -125,7 +125,7 @@ impl TopicRef {
     /// Returns whether this is a topic pattern.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new(); // an exact topology cannot read a pattern
     /// builder.stream::<String, i64>(Consumed::pattern("orders-.*")).to("out");

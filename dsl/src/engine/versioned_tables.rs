@@ -69,7 +69,6 @@ impl Versions {
     }
 }
 
-#[doc(hidden)]
 impl TaskContext {
     pub fn waits_for_versions(&self) -> bool {
         self.versions.complete.get().is_some()

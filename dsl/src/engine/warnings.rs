@@ -233,7 +233,6 @@ impl TaskContext {
     }
 
     /// Describes the last input record that advanced stream time by minutes, or in an exact topology past later input.
-    #[doc(hidden)]
     pub fn last_time_jump(&self) -> Option<String> {
         let jump = self.warnings.last_jump.borrow();
         let (timestamp, position) = jump.as_ref()?;

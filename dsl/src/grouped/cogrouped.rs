@@ -122,7 +122,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Starts an aggregation over several streams. `f` receives the key, the value and the current aggregate.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -146,7 +146,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`cogroup`](Self::cogroup), with a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -174,7 +174,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// Adds a stream. Adding the same stream again replaces its aggregator.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -200,7 +200,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// Like [`cogroup`](Self::cogroup), with a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -240,7 +240,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// Aggregates all streams per key, starting from `initial`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -258,7 +258,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// Like [`aggregate`](Self::aggregate), with options. Each stream's operator name is derived from the given one.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();

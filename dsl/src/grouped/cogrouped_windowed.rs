@@ -34,7 +34,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     /// Aggregates per key and window, starting from `initial`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -61,7 +61,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
     /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -109,7 +109,7 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
     /// Aggregates per session. `merge` combines the aggregates of two sessions that a record connects.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -141,7 +141,7 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
     /// Like [`aggregate`](Self::aggregate), with options and a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();

@@ -64,7 +64,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Time windows:
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -83,7 +83,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Sliding windows, which end at a record or start just after one:
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -105,7 +105,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Session windows:
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -127,7 +127,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// A stream has to be grouped first:
     ///
     /// ```compile_fail,E0599
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// StreamsBuilder::exact().stream::<String, i64>("in").windowed_by(TimeWindows::of(seconds(10)).grace(seconds(0)));
     /// ```
@@ -142,7 +142,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     /// Aggregates all streams per key and window.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();

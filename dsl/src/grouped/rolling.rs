@@ -21,7 +21,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// to [`late`](Self::late), or is counted as dropped.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut features = Rolling::<i64>::named("card");
@@ -48,7 +48,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`rolling`](Self::rolling), with further streams, erasures or results that decide whether a record counts.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
@@ -139,7 +139,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// result and the other aggregations are unchanged. A record [without a result](Rolling::emit_if) always counts.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
@@ -188,7 +188,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
@@ -221,7 +221,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// If tombstones share the topic of the records, read its values as an `Option` and filter it into two streams.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);
@@ -257,7 +257,7 @@ impl<K: 'static, V: Clone + 'static, W: 'static> RollingKStream<K, V, W> {
     /// Adds the operator to the topology, and returns its results.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// let [spent] = features.sum("spent", [days(30)], |cents| *cents);

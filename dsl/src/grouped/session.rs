@@ -53,7 +53,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// key, after the window end plus the grace period.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -86,7 +86,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Returns the records that are too late for the next aggregation. See [`KGroupedStream::late`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let grouped = builder.stream::<String, i64>("in").group_by_key();
@@ -107,7 +107,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Counts the records of each session.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -133,7 +133,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Like [`count`](Self::count), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -172,7 +172,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Combines the values of each session, starting from the first value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -198,7 +198,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = SessionWindows::of(millis(10)).grace(seconds(0));
@@ -217,7 +217,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Like [`reduce`](Self::reduce), with options and a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
@@ -259,7 +259,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Aggregates per session. `merge` combines the aggregates of two sessions that a record connects.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -291,7 +291,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("visits").retention(days(1));
@@ -327,7 +327,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     /// Like [`aggregate`](Self::aggregate), with options and fallible functions; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
@@ -382,7 +382,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     /// tombstone, the session has no row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let updates = builder.table::<String, i64>("in").to_stream();
@@ -410,7 +410,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     /// Like [`reduce_opt`](Self::reduce_opt), with options and a fallible function.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: Option<&i64>| sum.checked_add(*n.unwrap_or(&0)).map(Some).ok_or("too much");

@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Groups records by their key, repartitioning if the key may have changed.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().reduce(|a, b| a + b).to_stream().to("sums");
@@ -70,7 +70,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`group_by_key`](Self::group_by_key), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key_with(Grouped::named("groups")).count().to_stream().to("out");
@@ -93,7 +93,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Groups records by a new key, through a repartition topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").group_by(|_, word| word.clone()).count().to_stream().to("counts");
@@ -109,7 +109,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`group_by`](Self::group_by), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -141,7 +141,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`group_by`](Self::group_by), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -180,7 +180,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// highest timestamp of all streams then decides what is late.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let grouped = builder.stream::<String, i64>("in").group_by_key();
@@ -207,7 +207,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Counts the records of each key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").group_by_key().count().to_stream().to("counts");
@@ -225,7 +225,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`count`](Self::count), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let counts = builder.stream::<String, i64>("in").group_by_key().count_with("counts");
@@ -248,7 +248,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Combines the values of each key, starting from the first value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().reduce(|most, n| most.max(*n)).to_stream().to("most");
@@ -268,7 +268,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -298,7 +298,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`reduce`](Self::reduce), with a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
@@ -325,7 +325,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Aggregates per key, starting from `initial`. `f` receives the key, the value and the current aggregate.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -352,7 +352,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -383,7 +383,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`aggregate`](Self::aggregate), where `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let open = builder
@@ -409,7 +409,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`aggregate_opt`](Self::aggregate_opt), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -440,7 +440,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Like [`aggregate_opt`](Self::aggregate_opt), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
@@ -647,7 +647,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
     /// Like [`reduce`](Self::reduce), for nullable values such as a table's updates. Tombstones are ignored.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let updates = builder.table::<String, i64>("in").to_stream();
@@ -678,7 +678,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
     /// Like [`reduce_opt`](Self::reduce_opt), with options and a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");

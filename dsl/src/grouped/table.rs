@@ -63,7 +63,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Maps each row to a new key and value with `selector` and groups by that key, through a repartition topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // user -> city, to city -> number of users
@@ -94,7 +94,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`group_by`](Self::group_by), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -124,7 +124,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`group_by`](Self::group_by), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
@@ -214,7 +214,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// unknown. Give its store a new name, so that it is back-filled from the table. The call can be removed at any time.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let cities = builder.table::<String, String>("homes").group_by(|who, city| (city.clone(), who.clone()));
@@ -235,7 +235,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Counts the rows of each group.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, String>("homes").group_by(|who, city| (city.clone(), who.clone())).count().to_stream().to("out");
@@ -255,7 +255,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Like [`count`](Self::count), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -291,7 +291,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Combines the values of each group, starting from the first value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stock = builder.table::<String, i64>("shelves");
@@ -316,7 +316,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -351,7 +351,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Like [`reduce`](Self::reduce), with fallible functions; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -395,7 +395,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Aggregates per group. `adder` adds a row's new value, and `subtractor` removes its old one.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let homes = builder.table::<String, String>("homes");
@@ -424,7 +424,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -461,7 +461,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     /// Like [`aggregate`](Self::aggregate), with fallible functions; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");

@@ -18,7 +18,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// and how long a weight counts. The result has a queryable store, and a key without values is deleted.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let cards = builder.stream::<String, i64>("payments").group_by_key();

@@ -49,7 +49,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// key, after the window end plus the grace period.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -81,7 +81,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Returns the records that are too late for the next aggregation. See [`KGroupedStream::late`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let grouped = builder.stream::<String, i64>("in").group_by_key();
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Counts the records of each key in each window.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -128,7 +128,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Like [`count`](Self::count), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -161,7 +161,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Combines the values of each key and window, starting from the first value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -186,7 +186,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Like [`reduce`](Self::reduce), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -217,7 +217,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Like [`reduce`](Self::reduce), with a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: &i64| sum.checked_add(*n).map(Some).ok_or("too much");
@@ -252,7 +252,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Aggregates per key and window; see [`KGroupedStream::aggregate`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -281,7 +281,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Like [`aggregate`](Self::aggregate), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -317,7 +317,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     /// Like [`aggregate`](Self::aggregate), with a fallible function; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |_: &String, n: &i64, sum: i64| sum.checked_add(*n).map(Some).ok_or("too much");
@@ -365,7 +365,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
     /// tombstone, the window has no row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let updates = builder.table::<String, i64>("in").to_stream();
@@ -393,7 +393,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
     /// Like [`reduce_opt`](Self::reduce_opt), with options and a fallible function.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let add = |sum: i64, n: Option<&i64>| sum.checked_add(*n.unwrap_or(&0)).map(Some).ok_or("too much");

@@ -21,7 +21,7 @@ impl<K: 'static, V: 'static> KStream<Option<K>, V> {
     /// Filters out records with a null key and unwraps the key type. They do not count as dropped records.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<Option<String>, i64>("in").drop_null_keys().map_values_with_key(|k, _| k.clone()).to("out");

@@ -34,7 +34,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Keeps the records for which `predicate` is true.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").filter(|_, n| *n > 1).to("out");
@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`filter`](Self::filter), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").filter_with(|_, n| *n > 0, "positive").to("out");
@@ -74,7 +74,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`filter`](Self::filter), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").try_filter(|_, n| u8::try_from(*n).map(|n| n > 1)).to("out");
@@ -97,7 +97,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_filter`](Self::try_filter), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -131,7 +131,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Keeps the records for which `predicate` is false.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").filter_not(|_, n| *n > 1).to("out");
@@ -150,7 +150,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`filter_not`](Self::filter_not), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").filter_not_with(|_, n| *n > 0, "not-positive").to("out");
@@ -172,7 +172,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`filter_not`](Self::filter_not), with a fallible function.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").try_filter_not(|_, text| text.parse::<i64>().map(|n| n > 0)).to("out");
@@ -193,7 +193,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_filter_not`](Self::try_filter_not), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder

@@ -11,7 +11,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// For a name or a fallible function, use a form of [`flat_map`](Self::flat_map), which also accepts an `Option`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let owners = builder.stream::<String, Option<String>>("owners");
@@ -30,7 +30,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Maps each value and keeps its key, or drops the record on `None`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("text").filter_map_values(|text| text.parse::<i64>().ok()).to("numbers");

@@ -39,7 +39,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Maps each record to zero or more records with new keys and values. The next grouping or join repartitions.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -70,7 +70,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`flat_map`](Self::flat_map), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -98,7 +98,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`flat_map`](Self::flat_map), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -122,7 +122,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_flat_map`](Self::try_flat_map), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let parse = |k: &String, text: &String| Ok::<_, std::num::ParseIntError>([(k.clone(), text.parse::<i64>()?)]);

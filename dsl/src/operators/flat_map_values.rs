@@ -43,7 +43,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Maps each record to zero or more values with the same key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -71,7 +71,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`flat_map_values`](Self::flat_map_values), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").flat_map_values_with(|n| [*n, -n], "both-signs").to("out");
@@ -93,7 +93,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`flat_map_values`](Self::flat_map_values), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -117,7 +117,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_flat_map_values`](Self::try_flat_map_values), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -145,7 +145,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`flat_map_values`](Self::flat_map_values), with a function that also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
@@ -168,7 +168,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`flat_map_values_with_key`](Self::flat_map_values_with_key), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -197,7 +197,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -221,7 +221,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_flat_map_values_with_key`](Self::try_flat_map_values_with_key), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder

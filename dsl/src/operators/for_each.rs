@@ -60,7 +60,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Calls `function` with each record. After a failure, it may be called again with the same record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{Arc, atomic::{AtomicI64, Ordering}};
     /// let sum = Arc::new(AtomicI64::new(0));
@@ -81,7 +81,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`for_each`](Self::for_each), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{
     ///     Arc,
@@ -112,7 +112,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`for_each`](Self::for_each), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{
     ///     Arc,
@@ -140,7 +140,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_for_each`](Self::try_for_each), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{
     ///     Arc,

@@ -86,7 +86,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// record without a matching row has no result.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -116,7 +116,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_global`](Self::join_global), with a name and a function that also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -158,8 +158,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_global_with`](Self::join_global_with), with fallible functions; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::Runner;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::Runner;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -209,7 +209,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Joins each record with the row that `key` selects, or with `None` if there is no key or no matching row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -241,7 +241,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`left_join_global`](Self::left_join_global), with a name and a function that also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -283,7 +283,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -326,7 +326,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_many`](Self::join_many), for a global table. It needs no topic or store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);

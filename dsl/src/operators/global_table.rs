@@ -17,7 +17,7 @@ impl StreamsBuilder {
     /// Reads all partitions of a topic into a table on every instance, for joins by any key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -42,7 +42,7 @@ impl StreamsBuilder {
     /// a timestamp extractor is ignored, so rows keep their record timestamps.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table_with::<String, f64>("rates", Materialized::named("rates").in_memory());

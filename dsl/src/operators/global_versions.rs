@@ -44,7 +44,7 @@ impl StreamsBuilder {
     ///   global stores are reloaded. Versions that compaction has removed are lost.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let limits = builder.versioned_global_table::<String, i64>("limits", seconds(5));
@@ -70,7 +70,7 @@ impl StreamsBuilder {
     /// Like [`versioned_global_table`](Self::versioned_global_table), with a name and serdes for the store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let limits = builder.versioned_global_table_with::<String, i64>("in", seconds(5), Materialized::named("limits"));

@@ -9,7 +9,10 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{RecordBuffer, StoreKind, Waited};
+use millstream_state::{
+    StoreKind,
+    internal::{RecordBuffer, Waited},
+};
 
 use crate::{
     engine::{

@@ -75,7 +75,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// neither joined nor counted as dropped. The two operators are called `<name>-left` and `<name>-right`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("in"), builder.stream::<String, i64>("other"));

@@ -29,7 +29,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Maps each record to a new key and value. The next grouping or join repartitions the stream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").map(|k, v| (v.clone(), k.clone())).to("out");
@@ -50,7 +50,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`map`](Self::map), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_with(|k, n| (n.to_string(), k.clone()), "swap").to("out");
@@ -72,7 +72,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`map`](Self::map), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -96,7 +96,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_map`](Self::try_map), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder

@@ -33,7 +33,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Maps each record to a new value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").map_values(|v| v.to_uppercase()).to("out");
@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`map_values`](Self::map_values), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values_with(|n| n * 2, "double").to("out");
@@ -74,7 +74,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`map_values`](Self::map_values), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").try_map_values(|text| text.parse::<i64>()).to("out");
@@ -95,7 +95,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_map_values`](Self::try_map_values), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").try_map_values_with(|text| text.parse::<i64>(), "numbers").to("out");
@@ -117,7 +117,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`map_values`](Self::map_values), with a function that also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values_with_key(|key, n| format!("{key}{n}")).to("out");
@@ -138,7 +138,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`map_values_with_key`](Self::map_values_with_key), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values_with_key_named(|k, n| format!("{k}{n}"), "labels").to("out");
@@ -161,7 +161,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").try_map_values_with_key(|_, text| text.parse::<i64>()).to("out");
@@ -182,7 +182,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_map_values_with_key`](Self::try_map_values_with_key), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder

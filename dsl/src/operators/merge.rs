@@ -78,7 +78,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// without common keys give right results.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let left = builder.stream::<String, i64>("left");
@@ -97,7 +97,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`merge`](Self::merge), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let more = builder.stream::<String, i64>("more");

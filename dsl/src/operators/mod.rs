@@ -12,7 +12,7 @@ mod to;
 mod to_keyed_by;
 mod to_stream;
 
-mod asynchronous;
+pub(crate) mod asynchronous;
 mod carried;
 mod closed_windows;
 mod deduplicate;
@@ -36,7 +36,7 @@ mod print;
 mod process;
 mod process_values;
 mod repartition;
-mod requests;
+pub(crate) mod requests;
 mod returns;
 pub(crate) mod rolling;
 mod row_join;
@@ -65,8 +65,6 @@ mod updated;
 pub(crate) mod window_aggregate;
 pub(crate) mod window_results;
 
-#[doc(hidden)]
-pub use asynchronous::held_row;
 pub use asynchronous::{AsyncProcessor, Call, CallId};
 pub(crate) use foreign_join::FOREIGN_KEY_HEADER;
 pub use keyed::{Keyed, KeyedContext, KeyedEvent};
@@ -75,8 +73,7 @@ pub use print::Printed;
 pub use process::Processing;
 pub(crate) use repartition::{implicit_repartition, repartition_topic, skip_repartition_names};
 pub use requests::Replies;
-#[doc(hidden)]
-pub use requests::headers as request_headers;
+pub(crate) use requests::headers as request_headers;
 pub use rolling::{Feature, FeatureColumns, FeatureScope, Features, Rolling};
 pub use split::Branches;
 pub use top_values::Top;

@@ -13,7 +13,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// again.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").peek(|k, v| println!("{k}={v}")).to("out");
@@ -31,7 +31,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`peek`](Self::peek), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{
     ///     Arc,
@@ -69,7 +69,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`peek`](Self::peek), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{
     ///     Arc,
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_peek`](Self::try_peek), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use std::sync::{
     ///     Arc,

@@ -19,7 +19,7 @@ type Target = Arc<Mutex<dyn Write + Send>>;
 /// The format and destination of printed records. Kafka Streams: `Printed`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::operators::Printed;
 /// use std::io::Write;
@@ -44,7 +44,7 @@ impl<K: Debug + 'static, V: Debug + 'static> Printed<K, V> {
     /// Prints keys and values to standard output in `Debug` format.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let builder = StreamsBuilder::exact();
@@ -68,7 +68,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// Prints to standard output in a custom format, for types without `Debug` or to omit sensitive data.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let builder = StreamsBuilder::exact();
@@ -96,7 +96,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// Sets the prefix of each line. Default: the name of the stream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let builder = StreamsBuilder::exact();
@@ -121,7 +121,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// Prints to a file, which is created or truncated.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let builder = StreamsBuilder::exact();
@@ -146,7 +146,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// Prints to a writer that all tasks of the process share. It is flushed after each line.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let builder = StreamsBuilder::exact();
@@ -170,7 +170,7 @@ impl<K: 'static, V: 'static> Printed<K, V> {
     /// Sets the name of the operator. Default: a generated name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let builder = StreamsBuilder::exact();
@@ -220,7 +220,7 @@ impl<K: Debug + 'static, V: Debug + 'static> KStream<K, V> {
     /// Prints `[label]: key, value` for each record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").print("numbers");
@@ -238,7 +238,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`print`](Self::print), with a custom format, destination or name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::operators::Printed;
     /// let path = std::env::temp_dir().join(format!("print-with-{}", std::process::id()));

@@ -38,7 +38,7 @@ impl Processing {
     /// Creates options with a generated name and no stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -64,7 +64,7 @@ impl Processing {
     /// metrics.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -94,7 +94,7 @@ impl Processing {
     /// Connects a store that was added to the builder or belongs to a table, so that the processor can access it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -129,7 +129,7 @@ impl Processing {
     /// Connects stores that were added to the builder.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -161,7 +161,7 @@ impl Processing {
     /// Adds a store and connects it. Kafka Streams: `ConnectedStoreProvider`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -211,7 +211,7 @@ impl Processing {
     /// they receive, and `build` warns if that affects a result.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let keeps_timestamps = Processing::new().hold(std::time::Duration::ZERO);
     /// ```
@@ -251,7 +251,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// creates one per task. The next grouping or join repartitions the stream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Twice;
     /// impl Processor<String, i64, String, i64> for Twice {
@@ -285,7 +285,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// changed, an [exact](crate::stream::StreamsBuilder::exact) topology repartitions its input.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Count;

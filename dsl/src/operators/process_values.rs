@@ -10,7 +10,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Applies a custom processor that cannot change the key. `supplier` creates one per task.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Plus(i64);
     /// impl FixedKeyProcessor<String, i64, i64> for Plus {
@@ -42,7 +42,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`process_values`](Self::process_values), with a name and stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Double;

@@ -470,7 +470,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Partitions the stream by key through an internal topic. Records with a null key are dropped, except in an exact topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition().to("out");
@@ -485,7 +485,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`repartition`](Self::repartition), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");

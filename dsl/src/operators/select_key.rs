@@ -29,7 +29,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Sets a new key for each record. The next grouping or join repartitions the stream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").select_key(|_, v| v.clone()).to("out");
@@ -48,7 +48,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`select_key`](Self::select_key), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").select_key_with(|_, text| text.to_uppercase(), "by-text").to("out");
@@ -70,7 +70,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`select_key`](Self::select_key), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").try_select_key(|_, text| text.parse::<i64>()).to("out");
@@ -91,7 +91,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`try_select_key`](Self::try_select_key), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder

@@ -8,7 +8,7 @@
 //! key start with [`OF_TASK`]. Only exactly-once processing keeps them consistent with the topics.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, Row};
+use millstream_state::internal::{KeyValueStore, Row};
 
 use super::prefixed_keys::OF_TASK;
 use crate::{

@@ -5,7 +5,10 @@
 //! and no headers. In an exact topology, a record is also late if it could belong to a session that has closed.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, SessionStore, WindowList};
+use millstream_state::{
+    Headers,
+    internal::{SessionStore, WindowList},
+};
 
 use crate::{
     engine::{BoxError, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TaskContext, port},

@@ -9,7 +9,7 @@
 //! is dropped and counted.
 use std::cell::RefCell;
 
-use millstream_state::{ListedRow, WindowList};
+use millstream_state::internal::{ListedRow, WindowList};
 
 use crate::{
     engine::{DropReason, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port},

@@ -50,7 +50,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Splits the stream into branches.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split();
@@ -72,7 +72,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`split`](Self::split), with a name, which is the prefix of the branches' names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split_with("route-");
@@ -130,7 +130,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// Adds a branch for records that match `predicate` and no earlier branch. It is named by position: 1, 2, ...
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split();
@@ -151,7 +151,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// Like [`branch`](Self::branch), with a name that is appended to the name of the split.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split_with(Named::new("sign-"));
@@ -173,7 +173,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// Like [`branch`](Self::branch), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, String>("in").split();
@@ -194,7 +194,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// Like [`try_branch`](Self::try_branch), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, String>("in").split_with(Named::new("sign-"));
@@ -219,7 +219,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// Adds a branch for records that match no other branch.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split();
@@ -239,7 +239,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// Like [`default_branch`](Self::default_branch), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let mut branches = builder.stream::<String, i64>("in").split_with(Named::new("sign-"));

@@ -5,7 +5,7 @@
 //! grace period have passed.
 use std::{collections::BTreeSet, sync::Arc};
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
+use millstream_state::{StoreBackend, StoreKind, internal::LoggedHeaders};
 
 use crate::{
     engine::{BoxError, KeyReuse},
@@ -67,7 +67,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Joins records of two streams that have the same key and timestamps within `windows` of each other.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, String>("clicks");
@@ -101,7 +101,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_stream`](Self::join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let other = builder.stream::<String, i64>("other");
@@ -139,7 +139,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_stream`](Self::join_stream), but also emits unmatched records of this stream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, String>("clicks");
@@ -172,7 +172,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`left_join_stream`](Self::left_join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let other = builder.stream::<String, i64>("other");
@@ -211,7 +211,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_stream`](Self::join_stream), but also emits unmatched records of either stream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, String>("clicks");
@@ -244,7 +244,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`outer_join_stream`](Self::outer_join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let other = builder.stream::<String, i64>("other");

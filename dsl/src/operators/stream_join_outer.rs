@@ -4,7 +4,7 @@
 //! is a list, `0x01 ++ count(4) ++ { length(4) ++ element }`, in which each element is `side(1) ++ value`.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, RowList, UpdateContext};
+use millstream_state::internal::{KeyValueStore, RowList, UpdateContext};
 
 use crate::{
     engine::{ProcessError, grace::Grace, time::Clock},

@@ -8,7 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, RowList, WindowList, WindowStore};
+use millstream_state::{
+    Headers,
+    internal::{RowList, WindowList, WindowStore},
+};
 
 use crate::{
     engine::{

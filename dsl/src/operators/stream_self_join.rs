@@ -3,7 +3,7 @@
 //! Each record is joined with itself, and with each earlier record as both the left and the right side.
 use std::{any::Any, cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::{WindowList, WindowStore};
+use millstream_state::internal::{WindowList, WindowStore};
 
 use crate::{
     engine::{

@@ -28,7 +28,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// a [`Joined::grace`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join`](Self::join), with options and a function that also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`join_with`](Self::join_with), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
@@ -112,7 +112,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Joins each record with the table row for its key, or with `None` if there is no such row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
@@ -138,7 +138,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`left_join`](Self::left_join), with options and a function that also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`left_join_with`](Self::left_join_with), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");

@@ -10,7 +10,10 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{BufferTotals, Evicted, StoreKind, SuppressBuffer};
+use millstream_state::{
+    StoreKind,
+    internal::{BufferTotals, Evicted, SuppressBuffer},
+};
 
 use crate::{
     engine::{
@@ -295,7 +298,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Emit one final result per window:
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -318,7 +321,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Waiting for a window to close requires windowed keys:
     ///
     /// ```compile_fail,E0308
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let table = StreamsBuilder::exact().table::<String, i64>("in");
     /// table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()));
@@ -327,7 +330,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// It also requires a strict buffer, because results emitted early would not be final:
     ///
     /// ```compile_fail,E0308
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let stream = StreamsBuilder::exact().stream::<String, i64>("in");
     /// let counts = stream.group_by_key().windowed_by(TimeWindows::of(millis(10)).grace(seconds(0))).count();

@@ -6,7 +6,7 @@
 //! aggregations have a second store, which maps the key of each group to its size as a big-endian `i64`.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 use crate::{
     engine::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port},

@@ -90,7 +90,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Keeps the rows for which `predicate` is true; a row that no longer passes is deleted.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").filter(|_, n| *n > 1).to_stream().to("out");
@@ -108,7 +108,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`filter`](Self::filter), with options; the result is materialized only if named.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -132,7 +132,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Keeps the rows for which `predicate` is false.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").filter_not(|_, n| *n < 2).to_stream().to("out");
@@ -151,7 +151,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`filter_not`](Self::filter_not), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -175,7 +175,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// is `None`, the topology has the same generated names as with `filter`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");

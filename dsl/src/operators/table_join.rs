@@ -281,7 +281,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Performs an inner join of two tables by key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let names = builder.table::<String, String>("names");
@@ -309,7 +309,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`join`](Self::join), with store options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let one = builder.table::<String, i64>("one");
@@ -339,7 +339,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// only if options are given.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let sum = |a: &i64, b: &i64| a.checked_add(*b).map(Some).ok_or("too much");
@@ -369,7 +369,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Performs a left join of two tables by key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.table::<String, String>("left"), builder.table::<String, String>("right"));
@@ -393,7 +393,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`left_join`](Self::left_join), with store options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let one = builder.table::<String, i64>("one");
@@ -422,7 +422,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`left_join`](Self::left_join), with a fallible joiner that returns `None` for no row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let sum = |a: &i64, b: Option<&i64>| a.checked_add(*b.unwrap_or(&0)).map(Some).ok_or("too much");
@@ -450,7 +450,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Performs an outer join of two tables by key. At least one argument of `joiner` is `Some`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.table::<String, String>("left"), builder.table::<String, String>("right"));
@@ -474,7 +474,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`outer_join`](Self::outer_join), with store options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let one = builder.table::<String, i64>("one");
@@ -503,7 +503,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`outer_join`](Self::outer_join), with a fallible joiner that returns `None` for no row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let sum = |a: Option<&i64>, b: Option<&i64>| {

@@ -132,7 +132,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Maps each row to a new value. Unless the result is materialized, `f` may run more than once per update.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").map_values(|n| n * 10).to_stream().to("out");
@@ -150,7 +150,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`map_values`](Self::map_values), where the function also receives the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").map_values_with_key(|key, n| format!("{key}{n}")).to_stream().to("out");
@@ -167,7 +167,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`map_values`](Self::map_values), where `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").map_values_opt(|_, n| n.checked_sub(5).filter(|n| *n > 0)).to_stream().to("out");
@@ -188,7 +188,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`map_values_opt`](Self::map_values_opt), with options; the result is materialized only if named.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");
@@ -211,7 +211,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`map_values_opt`](Self::map_values_opt), with a fallible function; errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");

@@ -209,7 +209,7 @@ impl StreamsBuilder {
     /// The table is materialized only if it is named or an operator, such as a join or grouping, requires it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let profiles = builder.table::<String, String>("profiles");
@@ -234,7 +234,7 @@ impl StreamsBuilder {
     /// Like [`table`](Self::table), with store options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table_with::<String, i64>("in", "latest");
@@ -328,7 +328,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// [`to_table_opt`](KStream::to_table_opt) for streams of `Option`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.stream::<String, i64>("in").to_table_with("latest");
@@ -348,7 +348,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`to_table`](Self::to_table), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.stream::<String, i64>("in").to_table_with("latest");
@@ -421,7 +421,7 @@ impl<K: 'static, V: 'static> KStream<K, Option<V>> {
     /// Creates a table of the latest value of each key; `None` deletes the row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, Option<i64>>("in").to_table_opt().filter(|_, n| *n > 1).to_stream().to("out");
@@ -439,7 +439,7 @@ impl<K: 'static, V: 'static> KStream<K, Option<V>> {
     /// Like [`to_table_opt`](Self::to_table_opt), with options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.stream::<String, Option<i64>>("in").to_table_opt_with("latest");

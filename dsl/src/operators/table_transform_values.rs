@@ -112,7 +112,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// the number of calls matters.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(Default)]
     /// struct Changes(Option<KeyValueStore<String, i64>>);
@@ -161,7 +161,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// the result, which is materialized only if named.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Shout;
     /// impl ValueTransformer<String, String, String> for Shout {

@@ -18,7 +18,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// repartition, if they have the same key type.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
@@ -34,7 +34,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Writes each record to the topic that `topic` returns. These topics are not created automatically.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to_dynamic(|k, _| format!("out-{k}"));
@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// extractor.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder
@@ -73,7 +73,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// the task.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::stream::Outgoing;
     /// let builder = StreamsBuilder::exact();

@@ -47,7 +47,7 @@ impl<K: Clone + PartialEq + 'static, V: 'static> KStream<Windowed<K>, V> {
     /// Otherwise the order of an output key's records is undefined, and a task warns if two of them follow each other.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();

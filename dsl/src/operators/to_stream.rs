@@ -30,7 +30,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     /// [`to_stream`](Self::to_stream) to write a topic that is read as a table.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table(Consumed::topic("prices").with(StringSerde, json::<Vec<i64>>()));
@@ -56,7 +56,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     /// [`updates`](Self::updates) leaves those out, and so needs no `Option`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").to_stream().to("out");
@@ -75,7 +75,7 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     /// Like [`to_stream`](Self::to_stream), with a name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, i64>("in");

@@ -1,7 +1,7 @@
 //! Stores and emits the results of time-windowed aggregations, one per key and window.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, WindowStore};
+use millstream_state::{Headers, internal::WindowStore};
 
 use super::{
     closed_windows::{ClosedRow, ClosedRows, ClosedWindows},

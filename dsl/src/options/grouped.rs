@@ -33,7 +33,7 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     /// Creates default options, with inferred serdes and generated names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let grouped = Grouped::<String, i64>::new().with(StringSerde, I64Serde);
@@ -51,7 +51,7 @@ impl<K: 'static, V: 'static> Grouped<K, V> {
     /// name in an exact or ordered topology. A generated name contains a number that changes with the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");

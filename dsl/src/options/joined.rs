@@ -37,7 +37,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// Creates default options: no grace period, inferred serdes and generated names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table::<String, i64>("prices");
@@ -56,7 +56,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// Names the operator and the repartition topic, if one is needed.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table::<String, i64>("prices");
@@ -82,7 +82,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// immediately. Kafka Streams: `Joined.withGracePeriod`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table_with("prices", Materialized::<String, i64>::named("prices").versioned(hours(1)));
@@ -116,7 +116,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// that contradict each other, and `Excluded` for a stream of the table's updates.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let payments = builder.stream::<String, i64>("in");
@@ -144,7 +144,7 @@ impl<K: 'static, V: 'static> From<&str> for Joined<K, V> {
 
 /// Options of a stream-stream join. Kafka Streams: `StreamJoined`.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
@@ -195,7 +195,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// Creates default options, with inferred serdes and generated names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
@@ -214,7 +214,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// Sets the base name of the operators and of any repartition topics.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
@@ -235,7 +235,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// Sets the base name of the stores and their changelogs. Generated names change with the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
@@ -256,7 +256,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     /// Sets the key and value serdes for the join's stores. Default: the serdes that the streams were read with.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let left = builder.stream::<String, i64>("left").map_values(|n| vec![*n]); // no serde is known for lists

@@ -1,7 +1,10 @@
 //! How the rows of a table are stored.
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
-use millstream_state::{LoggedHeaders, RowOrder, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::{
+    StoreBackend, StoreKind, StoreSpec,
+    internal::{LoggedHeaders, RowOrder},
+};
 
 use super::store_options::store_options;
 use crate::{
@@ -27,7 +30,7 @@ use crate::{
 /// Defaults as in Kafka Streams: persistent, cached, with a changelog.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::options::Materialized;
 /// let totals = Materialized::<String, i64>::named("totals").caching(false).topic_config("segment.bytes", "1048576");
@@ -78,7 +81,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// Creates options for a store with a generated name, which cannot be queried by name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let few = Materialized::<String, i64>::new().in_memory();
@@ -93,7 +96,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// Names the store. The name is used for interactive queries and for the changelog topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with(Materialized::named("totals"));
@@ -114,7 +117,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// Names the operator, not its store. Default: a generated name. Kafka Streams: `Named` alongside `Materialized`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let totals = Materialized::named("totals").operator("count-orders");
@@ -132,7 +135,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// materialized.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let table = builder.table::<String, String>("in");
@@ -155,7 +158,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// and global tables, and for aggregations of tables.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows").ttl(seconds(1))).to_stream().to("out");
@@ -230,7 +233,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// written to the changelog.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::LostState);
@@ -256,7 +259,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// table's updates are written directly to a topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let every_step = Materialized::named("counts").caching(false);
@@ -281,7 +284,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// the history retention. After that, its key can be forgotten, and any update then creates it again.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table_with("prices", Materialized::<String, i64>::named("prices").versioned(hours(1)));
@@ -305,7 +308,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// files; longer ones keep rows longer. Default: a fraction of the history retention. Other tables ignore it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = Materialized::<String, i64>::named("prices").versioned(hours(1)).segments(minutes(10));
@@ -325,7 +328,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     /// size plus the grace period. A smaller value is a build error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("counts").retention(hours(1));

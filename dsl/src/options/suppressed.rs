@@ -24,7 +24,7 @@ pub(crate) enum WhenFull {
 /// Sizes are estimated as in Kafka Streams, from the key, the values and the record metadata.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::options::BufferConfig;
 /// let everything = BufferConfig::unbounded();
@@ -53,7 +53,7 @@ impl BufferConfig<Strict> {
     /// window, a buffer must be unbounded or must [shut down](Self::shut_down_when_full) when it is full.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(0));
@@ -76,7 +76,7 @@ impl BufferConfig<Eager> {
     /// Buffers at most `records` keys. Beyond that, the oldest updates are emitted early.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
@@ -98,7 +98,7 @@ impl BufferConfig<Eager> {
     /// Buffers at most `bytes` of keys, values and record metadata. Beyond that, the oldest updates are emitted early.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
@@ -141,7 +141,7 @@ impl<F> BufferConfig<F> {
     /// Limits the number of buffered keys. Default: unlimited.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // Nothing is emitted early, so the task stops when the buffer exceeds its limit.
@@ -162,7 +162,7 @@ impl<F> BufferConfig<F> {
     /// Limits the number of buffered bytes. Default: unlimited.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let planned = BufferConfig::unbounded().with_max_bytes(60);
@@ -182,7 +182,7 @@ impl<F> BufferConfig<F> {
     /// Removes all limits, like [`unbounded`](Self::unbounded), but keeps the changelog settings.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::LostState);
@@ -208,7 +208,7 @@ impl<F> BufferConfig<F> {
     /// update is emitted early, so the buffer is suitable for final window results.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let strict = BufferConfig::max_records(1).shut_down_when_full();
@@ -227,7 +227,7 @@ impl<F> BufferConfig<F> {
     /// Emits the oldest update early when the buffer is full.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
@@ -249,7 +249,7 @@ impl<F> BufferConfig<F> {
     /// Enables the buffer's changelog. Without it, buffered updates are lost if the local state is lost. Default: true.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::LostState);
@@ -272,7 +272,7 @@ impl<F> BufferConfig<F> {
     /// Sets a changelog topic config, overriding the default for that key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let buffer = BufferConfig::unbounded().topic_config("segment.bytes", "1000000");
@@ -294,7 +294,7 @@ impl<F> BufferConfig<F> {
 
 /// The rule for how long table updates are suppressed. Kafka Streams: `Suppressed`.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.accept(Risk::IntermediateResults); // which updates leave early depends on the partitions
@@ -341,7 +341,7 @@ impl<K> Suppressed<Windowed<K>> {
     /// idle. In a test, pipe one more record after the window end plus the grace period.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(5));
@@ -371,7 +371,7 @@ impl<K> Suppressed<K> {
     /// when a later record arrives.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let calmed = Suppressed::until_time_limit(seconds(10), BufferConfig::unbounded());
@@ -396,7 +396,7 @@ impl<K> Suppressed<K> {
     /// Names the operator and its store, `<name>-store`. Generated names change with the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let last = Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("last");

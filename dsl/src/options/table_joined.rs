@@ -10,7 +10,7 @@ type ChoosePartition<K> = Arc<dyn Fn(&str, &K, i32) -> Option<i32> + Send + Sync
 /// other table. Kafka Streams: `TableJoined`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::options::TableJoined;
 /// let joined = TableJoined::<String, i64>::named("orders-customers")
@@ -37,7 +37,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// Creates default options: generated names and the default partitioner.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let customer = |_: &String, customer: &i64| *customer;
@@ -58,7 +58,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// Sets the base name of the join's operators, topics and store. Generated names change with the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let customer = |_: &String, customer: &i64| *customer;
@@ -83,7 +83,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// topic, key and partition count, and returns `None` to use the default partitioner.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::CustomPartitioner);
@@ -94,7 +94,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// let by_length = |_: &str, order: &String, partitions: i32| Some(order.len() as i32 % partitions);
     /// let joined = TableJoined::named("names").partitioner(by_length);
     /// orders.join_on_with(&customers, customer, name, joined, Materialized::new());
-    /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("customers", 7i64, Some("Ann".to_owned()))?;
     /// runner.pipe("orders", "o17".to_owned(), Some(7i64))?;
     /// let response = runner.written().into_iter().find(|r| r.topic.ends_with("response-topic")).ok_or("none")?;
@@ -111,7 +111,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// receives the topic, key and partition count, and returns `None` to use the default partitioner.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::CustomPartitioner);
@@ -122,7 +122,7 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
     /// let by_number = |_: &str, customer: &i64, partitions: i32| Some((customer % i64::from(partitions)) as i32);
     /// let joined = TableJoined::named("names").other_partitioner(by_number);
     /// orders.join_on_with(&customers, customer, name, joined, Materialized::new());
-    /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("orders", "o17".to_owned(), Some(6i64))?;
     /// let subscription = runner.written().into_iter().find(|r| r.topic.ends_with("registration-topic")).ok_or("none")?;
     /// assert_eq!(subscription.partition, Some(2), "of four");

@@ -26,8 +26,8 @@ impl ForwardError {
     /// Returns the error kind, so that a processor can tolerate some errors and propagate the rest.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// use millstream::dsl::engine::ProcessErrorKind;
     /// # let runner = with_context(|ctx, record| {
@@ -83,7 +83,7 @@ impl Schedule {
     /// Cancels all future punctuations of this schedule.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// # #[derive(Default)]
     /// # struct Thrice(Option<Schedule>, i64);
@@ -124,7 +124,7 @@ impl Schedule {
     /// Returns whether `punctuation` belongs to this schedule.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// # #[derive(Default)]
     /// # struct Two(Option<Schedule>);
@@ -178,7 +178,7 @@ pub struct Punctuation {
 /// A processor's access to forwarding, stores, punctuations and metadata. Kafka Streams: `ProcessorContext`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::topology::TopologyBuilder;
 /// /// Small numbers go one way, large ones another; every second it says how many there were, three times.
@@ -250,8 +250,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Forwards a record to every child, synchronously and depth first.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: a record may become several.
@@ -278,8 +278,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Forwards a record to the named child.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process` of a processor with the children `sink`, for the topic `out`, and `other`, for `others`:
@@ -319,7 +319,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// ([`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument)).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// # struct Beats;
     /// # impl Processor<String, i64, String, i64> for Beats {
@@ -387,8 +387,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Requests a commit before the end of the commit interval.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: commit the results of large amounts immediately.
@@ -406,8 +406,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns the current record's topic, partition and offset, or `None` during a punctuation.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: records are numbered by their offsets.
@@ -426,8 +426,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns the highest timestamp the task has seen, milliseconds since the epoch; -1 before the first record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: how late the record is.
@@ -447,8 +447,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns the wall-clock time in milliseconds since the epoch. It is read once per batch, and tests can set it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: when the record was seen.
@@ -467,8 +467,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns `<subtopology>_<partition>`, for logs and metrics.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`:
@@ -485,8 +485,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns `application.id`, the prefix of internal topic names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`:
@@ -504,8 +504,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// generated.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process` of a processor that is added as `step`:
@@ -521,8 +521,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns empty headers for a new record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `process`: a new record.
@@ -540,8 +540,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Returns a store handle: `ctx.store::<KeyValueStore<String, i64>>("counts")?`. Call this in `init`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// # let runner = with_context(|ctx, record| {
     /// // In `init`, or here:

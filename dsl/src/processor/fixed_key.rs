@@ -8,7 +8,7 @@ use super::{ForwardError, Processor, ProcessorContext, Punctuation, RecordMetada
 /// A record whose key cannot be changed.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// struct Stamps;
 /// impl FixedKeyProcessor<String, i64, String> for Stamps {
@@ -44,8 +44,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// Returns the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`:
@@ -62,8 +62,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// Returns the value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`:
@@ -79,8 +79,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// Returns the timestamp in milliseconds since the epoch.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`:
@@ -97,8 +97,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// forwarded is visible to the child processors.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`:
@@ -122,8 +122,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// Returns the same record with another value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`:
@@ -143,8 +143,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// Returns the record with a new timestamp, in milliseconds since the epoch. Forwarding rejects a negative one.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`: due in a minute.
@@ -162,8 +162,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     /// Returns the same record with other headers.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`: the old headers are not forwarded.
@@ -193,8 +193,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Forwards a record to every child, synchronously and depth first.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`: only what has changed enough.
@@ -215,8 +215,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Forwards a record to the named child.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process` of a processor with the children `small`, for the topic `out`, and `large`, for `others`:
@@ -238,7 +238,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// cannot forward records. It can update stores or request a commit.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(Default)]
     /// struct Waits(i64);
@@ -282,8 +282,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Requests a commit before the end of the commit interval.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`:
@@ -300,8 +300,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Returns the current record's topic, partition and offset, or `None` during a punctuation.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`: records are numbered by their offsets.
@@ -319,8 +319,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Returns the highest timestamp the task has seen, milliseconds since the epoch; -1 before the first record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`: late records are left out.
@@ -341,8 +341,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Returns the wall-clock time in milliseconds since the epoch. It is read once per batch, and tests can set it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `process`: when the record was seen.
@@ -361,8 +361,8 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Returns a store handle; see [`ProcessorContext::store`]. Call this in `init`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_values;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_values;
     /// use millstream::prelude::*;
     /// # let runner = with_values(|ctx, record| {
     /// // In `init`, or here:
@@ -391,7 +391,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
 /// Changing the key does not compile:
 ///
 /// ```compile_fail,E0599
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// struct Rename;
 /// impl FixedKeyProcessor<String, i64, i64> for Rename {
@@ -413,7 +413,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// Called once before processing starts. Get store handles and schedule punctuations here.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(Default)]
     /// struct Sums(Option<KeyValueStore<String, i64>>);
@@ -453,7 +453,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// Processes one record, forwarding zero or more values.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Positive;
     /// impl FixedKeyProcessor<String, i64, i64> for Positive {
@@ -487,7 +487,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// Handles a punctuation, which has no key and cannot forward records. Does nothing by default.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::WallClock);
@@ -540,7 +540,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// Called when the task closes, including when it moves to another instance.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Connected(std::sync::mpsc::Sender<&'static str>);

@@ -33,7 +33,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// Called once before processing starts. Get store handles and schedule punctuations here.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(Default)]
     /// struct Numbers(Option<KeyValueStore<String, i64>>);
@@ -72,7 +72,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// Processes one record, forwarding zero or more records with any keys and values.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Words;
     /// impl Processor<String, String, String, i64> for Words {
@@ -101,7 +101,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// Handles a punctuation. Does nothing by default.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(Default)]
     /// struct Total(i64); // forwarded every ten seconds of stream time
@@ -151,7 +151,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// Called when the task closes, including when it moves to another instance. Release external resources here.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Connected(std::sync::mpsc::Sender<&'static str>);

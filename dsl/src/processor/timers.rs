@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, KeyValueStore};
+use millstream_state::{Headers, internal::KeyValueStore};
 
 use super::{At, FixedKeyContext, FixedKeyRecord, ForwardError, ProcessorContext};
 use crate::{

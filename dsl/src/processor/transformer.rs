@@ -19,8 +19,8 @@ impl TransformContext<'_> {
     /// Returns the row's timestamp in milliseconds since the epoch, or -1 if a lookup found no row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, _, value| {
     /// // In `transform`: the value is when it was said, in seconds.
@@ -35,7 +35,7 @@ impl TransformContext<'_> {
     /// Returns the headers of the update. They are empty during a lookup.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Headed;
@@ -64,7 +64,7 @@ impl TransformContext<'_> {
     /// Calls `punctuate` every `interval` of stream time or wall clock; see [`ProcessorContext::schedule`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::Punctuation);
@@ -109,8 +109,8 @@ impl TransformContext<'_> {
     /// Requests a commit before the end of the commit interval.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, _, value| {
     /// // In `transform`:
@@ -126,8 +126,8 @@ impl TransformContext<'_> {
     /// Returns the update's topic, partition and offset, or `None` during a punctuation or a lookup.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, _, _| {
     /// // In `transform`: the value is the offset of its update.
@@ -143,8 +143,8 @@ impl TransformContext<'_> {
     /// Returns the highest timestamp the task has seen, milliseconds since the epoch; -1 before the first record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, _, value| {
     /// // In `transform`:
@@ -160,8 +160,8 @@ impl TransformContext<'_> {
     /// Returns the wall-clock time in milliseconds since the epoch. It is read once per batch, and tests can set it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, _, value| {
     /// // In `transform`:
@@ -179,8 +179,8 @@ impl TransformContext<'_> {
     /// Returns `<subtopology>_<partition>`, for logs and metrics.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, _, value| {
     /// // In `transform`:
@@ -197,8 +197,8 @@ impl TransformContext<'_> {
     /// Returns a store handle; see [`ProcessorContext::store`]. Call this in `init`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_transformer;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_transformer;
     /// use millstream::prelude::*;
     /// # let runner = with_transformer(|ctx, key, value| {
     /// // In `init`, or in `transform` as here: the value becomes the sum of all updates.
@@ -227,7 +227,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// Called once before processing starts. Get store handles and schedule punctuations here.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// #[derive(Default)]
@@ -272,7 +272,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// is not materialized, each downstream lookup of the row calls this method again, so it should be deterministic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Shown;
@@ -303,7 +303,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// Handles a punctuation. Does nothing by default.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::WallClock);
@@ -351,7 +351,7 @@ pub trait ValueTransformer<K, V, VOut> {
     /// Called when the task closes, including when it moves to another instance.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Connected(std::sync::mpsc::Sender<&'static str>);

@@ -23,7 +23,7 @@ pub trait DefaultSerde: Sized + 'static {
     /// The serde of the type.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(serde::Serialize, serde::Deserialize)]
     /// struct Order {

@@ -4,7 +4,6 @@ use std::{any::Any, sync::Arc};
 use super::{SharedSerde, write_key};
 
 /// A serde whose type is known only at run time. Not a stable interface.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct AnyTypeSerde {
     serde: Arc<dyn Any + Send + Sync>,
@@ -12,7 +11,6 @@ pub struct AnyTypeSerde {
 }
 millstream_record::opaque_debug!(AnyTypeSerde { type_name });
 
-#[doc(hidden)]
 impl AnyTypeSerde {
     pub fn new<T: 'static>(serde: SharedSerde<T>) -> Self {
         Self {
@@ -48,7 +46,6 @@ impl<K: 'static> KeyBytes for SharedSerde<K> {
 }
 
 /// The serdes of a source or a sink. Not a stable interface.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct TopicSerdes {
     pub key: AnyTypeSerde,
@@ -57,7 +54,6 @@ pub struct TopicSerdes {
 }
 millstream_record::opaque_debug!(TopicSerdes);
 
-#[doc(hidden)]
 impl TopicSerdes {
     pub fn new<K: 'static, V: 'static>(key: &SharedSerde<K>, value: &SharedSerde<V>) -> Self {
         Self {

@@ -23,7 +23,7 @@ impl<T> Copy for JsonSerde<T> {}
 /// skipped.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// #[derive(serde::Serialize, serde::Deserialize)]

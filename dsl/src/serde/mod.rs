@@ -2,12 +2,15 @@
 //!
 //! A [`Serde`] handles one type. Types with an obvious format implement [`DefaultSerde`]; others need an explicit serde
 //! such as [`json`]. A key or value that may be null has the type `Option`; see [`Serde::is_null`].
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod assurance;
 mod checked;
 #[cfg(test)]
 pub(crate) mod decoders;
 mod default;
 mod equality;
-mod erased;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod erased;
 pub(crate) mod framing;
 mod grouped_change;
 mod json;
@@ -17,10 +20,9 @@ mod msgpack;
 mod optional;
 mod options;
 mod primitive;
-#[doc(hidden)]
-pub mod registry;
+pub(crate) mod registry;
 mod scalar;
-mod strict;
+pub(crate) mod strict;
 mod text;
 mod trace;
 mod windowed;
@@ -29,13 +31,13 @@ use std::sync::Arc;
 
 use millstream_state::Headers;
 
+pub(crate) use assurance::Assurance;
 pub(crate) use checked::{CheckedSerde, Checks, ReadBack, ReadBackGuard};
 pub use default::DefaultSerde;
 pub(crate) use default::{find_default_serde, find_scalar_serde};
 pub(crate) use equality::{normalized, with_sorted_sets};
 pub(crate) use erased::KeyBytes;
-#[doc(hidden)]
-pub use erased::{AnyTypeSerde, TopicSerdes};
+pub(crate) use erased::TopicSerdes;
 pub(crate) use grouped_change::{GroupedChange, GroupedChangeSerde};
 pub use json::{JsonSerde, json};
 #[cfg(feature = "msgpack")]
@@ -43,8 +45,6 @@ pub use msgpack::msgpack;
 pub use optional::OptionSerde;
 pub(crate) use options::serde_options;
 pub use primitive::{BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde, StringSerde, UnitSerde};
-#[doc(hidden)]
-pub use strict::sorted;
 pub use text::RowText;
 pub(crate) use text::json_of;
 pub(crate) use trace::NormalizedKeys;
@@ -77,7 +77,7 @@ impl SerdeError {
     /// Creates an error. The message is logged, so it must not contain the payload.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
     /// let error = SerdeError::new("an order without a number");
@@ -93,7 +93,7 @@ impl SerdeError {
     /// record, so the task stops without calling a handler. Kafka Streams: `ClassCastException`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
     /// assert!(SerdeError::wrong_type("a number where text is expected").is_wrong_type());
@@ -107,7 +107,7 @@ impl SerdeError {
     /// Returns whether it was created by [`wrong_type`](Self::wrong_type).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
     /// assert!(!SerdeError::new("an order without a number").is_wrong_type(), "another record may be fine");
@@ -119,7 +119,7 @@ impl SerdeError {
     /// handler, so that a valid record is never skipped.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
     /// assert!(SerdeError::unavailable("the registry is unreachable").is_unavailable());
@@ -133,7 +133,7 @@ impl SerdeError {
     /// Returns whether it was created by [`unavailable`](Self::unavailable).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
     /// assert!(!SerdeError::new("an order without a number").is_unavailable(), "the record is to blame");
@@ -155,7 +155,7 @@ pub trait Serde<T>: Send + Sync {
     /// Appends the bytes of `value` to `out`. Not called for values that [`is_null`](Self::is_null).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SerdeError;
     /// /// Prices in cents, written as text.
@@ -184,7 +184,7 @@ pub trait Serde<T>: Send + Sync {
     /// Deserializes a value from all of `bytes`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(I64Serde.deserialize(&[0, 0, 0, 0, 0, 0, 0, 7])?, 7);
     /// assert!(I64Serde.deserialize(b"7").is_err(), "eight bytes, as in Java");
@@ -199,7 +199,7 @@ pub trait Serde<T>: Send + Sync {
     /// avoids an allocation per record. After an error, the content of `value` is unspecified.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let mut text = String::with_capacity(100);
     /// StringSerde.deserialize_into(b"reused", &mut text)?;
@@ -217,7 +217,7 @@ pub trait Serde<T>: Send + Sync {
     /// Returns whether the value is null, i.e. has no bytes at all. False except for the serde of `Option`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert!(OptionSerde::new(I64Serde).is_null(&None));
     /// assert!(!I64Serde.is_null(&0));
@@ -229,7 +229,7 @@ pub trait Serde<T>: Send + Sync {
     /// Returns the value that represents null, if the type has one.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(OptionSerde::new(I64Serde).null(), Some(None));
     /// assert_eq!(I64Serde.null(), None, "a null value is an error of the record");
@@ -242,7 +242,7 @@ pub trait Serde<T>: Send + Sync {
     /// windowed key, this is the inner key without the window.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::TimeWindowedSerde;
     /// let key = b"a\0\0\0\0\0\0\0\x01";
@@ -258,7 +258,7 @@ pub trait Serde<T>: Send + Sync {
     /// [`serialize`](Self::serialize), which stores also use.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::{SerdeContext, SerdeError};
     /// struct Named;
@@ -292,7 +292,7 @@ pub trait Serde<T>: Send + Sync {
     /// [`serialize_at`](Self::serialize_at). Defaults to [`deserialize`](Self::deserialize).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::{SerdeContext, SerdeError};
     /// struct Versioned; // one byte in the first version, eight in the second
@@ -332,7 +332,7 @@ pub trait Serde<T>: Send + Sync {
     /// Parses user input, such as the key in a query URL. By default, deserializes the bytes of the text.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(I64Serde.parse_text("7")?, 7);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -347,7 +347,7 @@ pub trait Serde<T>: Send + Sync {
     /// Renders a value as JSON for display. The default is `None`, which leaves the caller to render the raw bytes.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(StringSerde.to_json(&"tea".to_owned()).as_deref(), Some("\"tea\""));
     /// ```
@@ -389,19 +389,6 @@ pub trait Serde<T>: Send + Sync {
     fn assurance(&self) -> Assurance {
         Assurance::None
     }
-}
-
-/// What is known about the bytes that a serde writes. Not a stable interface.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Assurance {
-    None,
-    /// It checks that it can read what it stores.
-    Checked,
-    /// It reads back what it writes, and writes the same for every topic.
-    Float,
-    /// Like `Float`, and equal values have equal bytes.
-    Plain,
 }
 
 /// A shared serde, as stored in a topology.
@@ -469,7 +456,7 @@ pub trait IntoSerde<T> {
     /// Wraps the serde in an `Arc`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::{IntoSerde, SharedSerde};
     /// let shared: SharedSerde<i64> = I64Serde.into_serde();

@@ -24,7 +24,7 @@ const MAX_DEPTH: usize = 128;
 /// it is set with `default_serde`, name a source topic with `Consumed::topic`, and in tests with `driver.input`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.default_serde::<[f64; 2]>(msgpack());

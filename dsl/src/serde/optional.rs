@@ -9,7 +9,7 @@ impl<T> OptionSerde<T> {
     /// Makes a serde nullable. `None` is serialized as null, which is a tombstone in a table's topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.table::<String, i64>("in").to_stream().to("out");

@@ -16,7 +16,7 @@ use super::DefaultSerde;
 /// An explicit serde and [`default_serde`](crate::stream::StreamsBuilder::default_serde) take precedence.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Invoice {
@@ -36,7 +36,7 @@ macro_rules! json_serde {
                 ::std::sync::Arc::new($crate::serde::json::<Self>())
             }
         }
-        $crate::serde::registry::submit! { $crate::serde::registry::Registered::of::<$type>() }
+        $crate::internal::registry::submit! { $crate::internal::registry::Registered::of::<$type>() }
     )+};
 }
 

@@ -20,7 +20,6 @@ pub(super) const NOT_FINITE_ERROR: &str =
 pub(super) const NOT_ORDERED_ERROR: &str = "a key has a flattened map without a fixed order; use a `BTreeMap`";
 
 /// Wraps a value so that each `HashMap` and `HashSet` in it is serialized in a fixed order.
-#[doc(hidden)]
 pub fn sorted<T: Serialize>(value: T) -> impl Serialize {
     Strict::<T, SORT_HASHED>(value)
 }

@@ -16,7 +16,7 @@ impl<K> TimeWindowedSerde<K> {
     /// Creates a serde for keys with windows of `size_ms` milliseconds.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::TimeWindowedSerde;
     /// let serde = TimeWindowedSerde::new(StringSerde, 60_000);
@@ -108,7 +108,7 @@ impl<K> SessionWindowedSerde<K> {
     /// Creates a serde for keys with session windows.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::serde::SessionWindowedSerde;
     /// let serde = SessionWindowedSerde::new(StringSerde);

@@ -2,7 +2,10 @@
 //! a *raw* store, which holds bytes, and adds the serdes and the record context for changelog records.
 use std::{any::Any, cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, RecordContext, StateError, keep_headers};
+use millstream_state::{
+    Headers, StateError,
+    internal::{RecordContext, keep_headers},
+};
 
 use super::TimedRow;
 use crate::{
@@ -14,7 +17,7 @@ use crate::{
 /// aborts. Kafka Streams: a custom `StateStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::store::{Handle, StoreAccess};
 /// /// Keeps the highest number of each key.
@@ -67,8 +70,8 @@ pub trait Handle: Sized {
     /// See [`Handle`] for custom store types.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_context;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_context;
     /// use millstream::prelude::*;
     /// use millstream::dsl::store::{Handle, StoreAccess};
     /// /// Only ever grows.

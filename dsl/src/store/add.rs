@@ -1,7 +1,7 @@
 //! Store definitions: kind, name, types and options.
 use std::{sync::Arc, time::Duration};
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::{StoreBackend, StoreKind, StoreSpec, internal::LoggedHeaders};
 
 use crate::{
     serde::{Serde, SharedSerde},
@@ -21,7 +21,7 @@ use super::StoreSerdes;
 /// Defaults as in Kafka Streams: persistent, no cache, with a changelog.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.accept(Risk::LostState);
@@ -126,7 +126,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Defines a key-value store. Its handle is [`KeyValueStore`](super::KeyValueStore).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -163,8 +163,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`TimestampedKeyValueStore`](super::TimestampedKeyValueStore).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -184,8 +184,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ([`caching`](Self::caching)). Its handle is [`KeyValueStore`](super::KeyValueStore).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::lru("recent", 2), |store: &KeyValueStore<String, i64>| {
     /// let recent = store; // of a processor that was given `Store::lru("recent", 2)`
@@ -214,8 +214,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`WindowStore`](super::WindowStore).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window("events", minutes(1), seconds(1), true);
     /// # with_store(kind, |store: &WindowStore<String, i64>| {
@@ -252,8 +252,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`TimestampedWindowStore`]: super::TimestampedWindowStore
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {
@@ -283,8 +283,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`TimestampedKeyValueStoreWithHeaders`]: super::TimestampedKeyValueStoreWithHeaders
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::key_value_with_headers("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStoreWithHeaders<String, i64>| {
@@ -306,8 +306,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`TimestampedWindowStoreWithHeaders`](super::TimestampedWindowStoreWithHeaders).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window_with_headers("last", minutes(1), seconds(1), false);
     /// # with_store(kind, |store: &TimestampedWindowStoreWithHeaders<String, i64>| {
@@ -336,8 +336,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`SessionStoreWithHeaders`]: super::SessionStoreWithHeaders
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", hours(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {
@@ -364,8 +364,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// store. Its handle is [`SessionStore`](super::SessionStore).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// let visits = store; // of a processor that was given `Store::session("visits", minutes(1))`
@@ -394,8 +394,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// the store. Its handle is [`VersionedKeyValueStore`](super::VersionedKeyValueStore).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::versioned("prices", hours(1));
     /// # with_store(kind, |store: &VersionedKeyValueStore<String, i64>| {
@@ -424,7 +424,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// A missing serde is a build error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -465,7 +465,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// [`Materialized::ttl`](crate::options::Materialized::ttl) has the rules of expiry.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let cards = Store::<String, i64>::key_value("cards").ttl(days(30));
     /// ```
@@ -485,7 +485,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Keeps rows in memory only; restored from the changelog when a task starts. Default: on disk.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -518,7 +518,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// is a build error for versioned stores and has no effect on window stores with duplicates.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let tens = |n: &i64| (0..*n).collect::<Vec<i64>>();
@@ -554,7 +554,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Enables the changelog. Without it, rows are lost when the disk fails or the task moves. Default: true.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::LostState);
@@ -592,7 +592,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ignore it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -642,7 +642,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Sets a changelog topic config, overriding the default for that key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let numbers = builder.stream::<String, i64>("in");
@@ -675,7 +675,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Returns the store name, which processors use to access it and which names the changelog.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let counts = Store::<String, i64>::key_value("counts");
     /// assert_eq!(&**counts.name(), "counts");

@@ -4,7 +4,7 @@
 //! There is no metadata row, such as a length, that could become inconsistent after a crash or when elements expire.
 use std::{any::Any, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, Row};
+use millstream_state::internal::{KeyValueStore, Row};
 
 use super::{
     StoreAccess, StoreFailure, StoreSerdes,

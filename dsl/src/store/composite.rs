@@ -3,7 +3,7 @@
 //! A row key consists of the byte `KEYED`, the escaped record key, and a suffix that the store's operator chooses.
 use std::{ops::Bound, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, StateError, StoreKind};
+use millstream_state::{StateError, StoreKind, internal::KeyValueStore};
 
 use crate::topology::{Assemble, StoreBuilder, manifest::Settings};
 

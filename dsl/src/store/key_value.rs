@@ -9,13 +9,13 @@ use super::{
 };
 use crate::engine::deadlines::Expiry;
 
-type Raw = millstream_state::KeyValueStore;
+type Raw = millstream_state::internal::KeyValueStore;
 
 /// A key-value store. Get it in `init` with `ctx.store("counts")?`. Kafka Streams: `KeyValueStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
-/// # use millstream_dsl::testing::with_store;
+/// # use millstream_dsl::internal::millstream;
+/// # use millstream_dsl::internal::testing::with_store;
 /// use millstream::prelude::*;
 /// # with_store(Store::<String, i64>::key_value("counts"), |counts: &KeyValueStore<String, i64>| {
 /// let [a, b, c] = ["a", "ab", "c"].map(str::to_owned);
@@ -42,8 +42,8 @@ millstream_record::opaque_debug!(KeyValueStore<K, V>);
 /// A key-value store with timestamps. Kafka Streams: `TimestampedKeyValueStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
-/// # use millstream_dsl::testing::with_store;
+/// # use millstream_dsl::internal::millstream;
+/// # use millstream_dsl::internal::testing::with_store;
 /// use millstream::prelude::*;
 /// # let store = Store::<String, i64>::timestamped_key_value("last");
 /// # with_store(store, |last: &TimestampedKeyValueStore<String, i64>| {
@@ -71,7 +71,7 @@ millstream_record::opaque_debug!(TimestampedKeyValueStore<K, V, R>);
 /// A key-value store with timestamps and headers. Kafka Streams: `TimestampedKeyValueStoreWithHeaders`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// /// Says which request a key's value came with before.
 /// #[derive(Default)]
@@ -186,7 +186,7 @@ impl<K, V> Rows<K, V> {
     }
     fn deserialize_rows<T>(
         &self,
-        rows: millstream_state::Rows,
+        rows: millstream_state::internal::Rows,
         make_result: fn(V, i64, Headers) -> T,
     ) -> impl Iterator<Item = Result<(K, T), StoreFailure>> + use<'_, K, V, T> {
         rows.map(move |row| {
@@ -218,8 +218,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Returns the value of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// store.put(&"a".to_owned(), &7)?;
@@ -235,8 +235,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Sets the value of a key. The changelog record has the timestamp of the current record.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// let a = "a".to_owned();
@@ -253,8 +253,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Sets the value if the key is absent. Otherwise returns the existing value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// let a = "a".to_owned();
@@ -276,8 +276,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Removes a key and returns its value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// let a = "a".to_owned();
@@ -295,8 +295,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// allowed.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// let [a, b, c] = ["a", "b", "c"].map(str::to_owned);
@@ -320,8 +320,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Like [`range`](Self::range), in descending key order.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<i64, String>::key_value("events"), |store: &KeyValueStore<i64, String>| {
     /// for (time, event) in [(1_000, "on"), (2_000, "off"), (3_000, "on")] {
@@ -344,8 +344,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Returns all rows in key byte order.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// for (key, n) in [("b", 2), ("a", 1)] {
@@ -364,8 +364,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Returns all rows in descending key order.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// for (key, n) in [("a", 1), ("b", 2)] {
@@ -385,8 +385,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Sets several values in order. If one fails, the earlier ones remain set.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// let [a, b] = ["a", "b"].map(str::to_owned);
@@ -407,8 +407,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// Returns rows whose key bytes begin with `prefix`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::key_value("counts"), |store: &KeyValueStore<String, i64>| {
     /// for (path, hits) in [("/shop/tea", 1), ("/shop/cups", 2), ("/about", 3)] {
@@ -427,7 +427,7 @@ impl<K, V> KeyValueStore<K, V> {
     /// Returns the number of committed rows, which is an estimate for persistent stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Known;
     /// impl FixedKeyProcessor<String, i64, i64> for Known {
@@ -466,8 +466,8 @@ impl<K, V> TimestampedKeyValueStore<K, V> {
     /// Sets value and timestamp (milliseconds since the epoch) of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -488,8 +488,8 @@ impl<K, V> TimestampedKeyValueStore<K, V> {
     /// Sets the value and timestamp if the key is absent. Otherwise returns the existing row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("first");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -517,8 +517,8 @@ impl<K, V> TimestampedKeyValueStoreWithHeaders<K, V> {
     /// Sets value, timestamp (milliseconds since the epoch) and headers of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::key_value_with_headers("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStoreWithHeaders<String, i64>| {
@@ -540,8 +540,8 @@ impl<K, V> TimestampedKeyValueStoreWithHeaders<K, V> {
     /// Sets the value, timestamp and headers if the key is absent. Otherwise returns the existing row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::key_value_with_headers("first");
     /// # with_store(kind, |store: &TimestampedKeyValueStoreWithHeaders<String, i64>| {
@@ -580,8 +580,8 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// Returns the row of a key: value and timestamp, and headers where the store keeps them.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -598,7 +598,7 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// Returns the number of committed rows, which is an estimate for persistent stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// struct Known;
     /// impl FixedKeyProcessor<String, i64, i64> for Known {
@@ -634,8 +634,8 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// Removes a key and returns its row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -653,8 +653,8 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// Returns rows with `lo <= key <= hi` (`None` is unbounded) in key byte order, or in reverse.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -680,8 +680,8 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// Returns all rows in key byte order.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {
@@ -707,8 +707,8 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// Returns rows whose key bytes begin with `prefix`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_key_value("last");
     /// # with_store(kind, |store: &TimestampedKeyValueStore<String, i64>| {

@@ -8,7 +8,7 @@ mod key_value;
 mod list;
 mod map;
 mod queryable;
-mod record_key;
+pub(crate) mod record_key;
 mod session;
 pub(crate) mod timers;
 mod value;
@@ -23,8 +23,6 @@ pub use key_value::{KeyValueStore, TimestampedKeyValueStore, TimestampedKeyValue
 pub use list::ListStore;
 pub use map::MapStore;
 pub use queryable::{QueryKey, Queryable, RowFormat};
-#[doc(hidden)]
-pub use record_key::record_key;
 pub(crate) use session::session_of;
 pub use session::{SessionStore, SessionStoreWithHeaders};
 pub use value::{AggregationWithHeaders, TimedRow, ValueAndTimestamp, ValueTimestampHeaders};

@@ -84,7 +84,7 @@ impl Topology {
     /// store's key and value types.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().count_with("counts");
@@ -102,7 +102,7 @@ impl Topology {
     /// Like [`queryable`](Self::queryable), for window and session stores. `K` is the inner key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
@@ -120,7 +120,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Makes a key-value store queryable. For window stores, see [`Topology::queryable_windows`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let last = Store::<String, i64>::key_value("last");
     /// assert_eq!(last.queryable().store_name(), "last");

@@ -12,7 +12,6 @@ use crate::{
 ///
 /// Returns `None` if the row belongs to no record key. Also returns `None` if equal keys can have different bytes,
 /// because the partitions of such keys are checked when a task opens.
-#[doc(hidden)]
 pub fn record_key(topology: &Topology, store: &str, logged: &[u8]) -> Option<Vec<u8>> {
     let store = topology.store_named(store)?;
     if store.assembler.is_some() {

@@ -11,8 +11,8 @@ use super::{
 /// A store of aggregates by key and session. Kafka Streams: `SessionStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
-/// # use millstream_dsl::testing::with_store;
+/// # use millstream_dsl::internal::millstream;
+/// # use millstream_dsl::internal::testing::with_store;
 /// use millstream::prelude::*;
 /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |visits: &SessionStore<String, i64>| {
 /// let [a, b] = ["a", "b"].map(str::to_owned);
@@ -37,7 +37,7 @@ millstream_record::opaque_debug!(SessionStore<K, V>);
 /// A session store with headers. Kafka Streams: `SessionStoreWithHeaders`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use std::time::Duration;
 /// /// Keeps a session of one second for each record, and tells all of the key with their headers.
@@ -85,7 +85,7 @@ pub struct SessionStoreWithHeaders<K, V>(Sessions<K, V>);
 millstream_record::opaque_debug!(SessionStoreWithHeaders<K, V>);
 
 /// The reads and writes that both session handles share. `make_result` converts a row to the handle's result type.
-struct Sessions<K, V>(TypedStore<K, V, millstream_state::SessionStore>);
+struct Sessions<K, V>(TypedStore<K, V, millstream_state::internal::SessionStore>);
 
 impl<K: 'static, V: 'static> Sessions<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
@@ -163,7 +163,7 @@ impl<K, V> Sessions<K, V> {
     }
 }
 
-pub(crate) fn session_of(row: &millstream_state::SessionRow) -> Window {
+pub(crate) fn session_of(row: &millstream_state::internal::SessionRow) -> Window {
     Window {
         start: row.start,
         end: row.end,
@@ -178,8 +178,8 @@ impl<K, V> SessionStore<K, V> {
     /// Sets a session's aggregate, or removes it with `None`. Returns `false` and does nothing if it has expired.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// let (ann, visit) = ("ann".to_owned(), Window { start: 1_000, end: 5_000 });
@@ -200,8 +200,8 @@ impl<K, V> SessionStore<K, V> {
     /// Removes a session, or returns `false` if it has expired. To extend a session, remove it and put it again.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// let ann = "ann".to_owned();
@@ -220,8 +220,8 @@ impl<K, V> SessionStore<K, V> {
     /// Returns the aggregate of exactly this session.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// let ann = "ann".to_owned();
@@ -240,8 +240,8 @@ impl<K, V> SessionStore<K, V> {
     /// record's timestamp minus and plus the gap to find the sessions it belongs to.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// let ann = "ann".to_owned();
@@ -269,8 +269,8 @@ impl<K, V> SessionStore<K, V> {
     /// `keys` is the inclusive (lowest, highest) key, compared as serialized bytes. A bound of `None` is unbounded.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// for (user, end) in [("ann", 5_000), ("bob", 6_000), ("cleo", 9_000)] {
@@ -298,8 +298,8 @@ impl<K, V> SessionStore<K, V> {
     /// Returns all sessions of a key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # with_store(Store::<String, i64>::session("visits", minutes(1)), |store: &SessionStore<String, i64>| {
     /// let ann = "ann".to_owned();
@@ -320,8 +320,8 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// Sets a session's aggregate and headers. Returns `false` and does nothing if it has expired.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", minutes(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {
@@ -344,8 +344,8 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// Removes a session, or returns `false` if it has expired.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", minutes(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {
@@ -363,8 +363,8 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// Returns the aggregate of exactly this session, with its headers.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", minutes(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {
@@ -382,8 +382,8 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// Returns the sessions of a key that overlap a time range; see [`SessionStore::find`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", minutes(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {
@@ -410,8 +410,8 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// Returns sessions of several keys; see [`SessionStore::find_range`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", minutes(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {
@@ -438,8 +438,8 @@ impl<K, V> SessionStoreWithHeaders<K, V> {
     /// Returns all sessions of a key, with their headers.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::session_with_headers("visits", minutes(1));
     /// # with_store(kind, |store: &SessionStoreWithHeaders<String, i64>| {

@@ -4,8 +4,8 @@ use super::{Handle, StoreAccess, StoreFailure, access::TypedStore};
 /// A key-value store that keeps the history of each key. Kafka Streams: `VersionedKeyValueStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
-/// # use millstream_dsl::testing::with_store;
+/// # use millstream_dsl::internal::millstream;
+/// # use millstream_dsl::internal::testing::with_store;
 /// use millstream::prelude::*;
 /// use millstream::dsl::store::VersionedRecord;
 /// # let store = Store::<String, i64>::versioned("prices", hours(1));
@@ -24,7 +24,7 @@ use super::{Handle, StoreAccess, StoreFailure, access::TypedStore};
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub struct VersionedKeyValueStore<K, V>(TypedStore<K, V, millstream_state::VersionedStore>);
+pub struct VersionedKeyValueStore<K, V>(TypedStore<K, V, millstream_state::internal::VersionedStore>);
 millstream_record::opaque_debug!(VersionedKeyValueStore<K, V>);
 
 /// A value and its validity interval. Kafka Streams: `VersionedRecord`.
@@ -53,8 +53,8 @@ impl<K, V> VersionedKeyValueStore<K, V> {
     /// key also has a later version.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::versioned("prices", hours(1));
     /// # with_store(kind, |store: &VersionedKeyValueStore<String, i64>| {
@@ -79,8 +79,8 @@ impl<K, V> VersionedKeyValueStore<K, V> {
     /// if [`put`](Self::put) rejects `timestamp` as too old.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::versioned("prices", hours(1));
     /// # with_store(kind, |store: &VersionedKeyValueStore<String, i64>| {
@@ -101,8 +101,8 @@ impl<K, V> VersionedKeyValueStore<K, V> {
     /// Returns the newest value.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::versioned("prices", hours(1));
     /// # with_store(kind, |store: &VersionedKeyValueStore<String, i64>| {
@@ -121,8 +121,8 @@ impl<K, V> VersionedKeyValueStore<K, V> {
     /// Returns the version valid at `timestamp` (milliseconds since the epoch), or `None` if none is retained.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::versioned("prices", hours(1));
     /// # with_store(kind, |store: &VersionedKeyValueStore<String, i64>| {
@@ -140,7 +140,7 @@ impl<K, V> VersionedKeyValueStore<K, V> {
         let row = self.0.with_key(key, |key| self.0.raw.get_as_of(key, timestamp))?;
         row.map(|row| self.record(&row)).transpose()
     }
-    fn record(&self, row: &millstream_state::VersionedRow) -> Result<VersionedRecord<V>, StoreFailure> {
+    fn record(&self, row: &millstream_state::internal::VersionedRow) -> Result<VersionedRecord<V>, StoreFailure> {
         Ok(VersionedRecord {
             value: self.0.value(&row.value)?,
             valid_from: row.valid_from,

@@ -1,20 +1,20 @@
 //! Window stores for processors.
 use std::marker::PhantomData;
 
-use millstream_state::{Headers, WindowRow};
+use millstream_state::{Headers, internal::WindowRow};
 
 use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
     access::{RowContents, TypedStore},
 };
 
-type Raw = millstream_state::WindowStore;
+type Raw = millstream_state::internal::WindowStore;
 
 /// A store of values by key and window start. Kafka Streams: `WindowStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
-/// # use millstream_dsl::testing::with_store;
+/// # use millstream_dsl::internal::millstream;
+/// # use millstream_dsl::internal::testing::with_store;
 /// use millstream::prelude::*;
 /// # let store = Store::<String, i64>::window("sums", minutes(1), millis(10), false);
 /// # with_store(store, |sums: &WindowStore<String, i64>| {
@@ -42,7 +42,7 @@ millstream_record::opaque_debug!(WindowStore<K, V>);
 /// A window store with timestamps. Kafka Streams: `TimestampedWindowStore`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use std::time::Duration;
 /// /// Adds up a key's numbers in windows of ten seconds, and says when the last one came.
@@ -89,7 +89,7 @@ millstream_record::opaque_debug!(TimestampedWindowStore<K, V, R>);
 /// A window store with timestamps and headers. Kafka Streams: `TimestampedWindowStoreWithHeaders`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use std::time::Duration;
 /// /// Keeps the last value of each second, and says where that of the second before came from.
@@ -210,7 +210,7 @@ impl<K, V> Windows<K, V> {
     }
     fn deserialize_rows<T>(
         &self,
-        rows: millstream_state::WindowRows,
+        rows: millstream_state::internal::WindowRows,
         make_result: fn(V, i64, Headers) -> T,
     ) -> impl Iterator<Item = Result<(K, i64, T), StoreFailure>> + use<'_, K, V, T> {
         rows.map(move |row| {
@@ -225,8 +225,8 @@ impl<K, V> WindowStore<K, V> {
     /// `None`. Returns `false` and does nothing if the window has expired.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &WindowStore<String, i64>| {
@@ -247,8 +247,8 @@ impl<K, V> WindowStore<K, V> {
     /// persistent store, and finds nothing in an in-memory store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &WindowStore<String, i64>| {
@@ -266,8 +266,8 @@ impl<K, V> WindowStore<K, V> {
     /// Returns windows of a key with `from <= start <= to`, as (start, value), optionally in reverse.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &WindowStore<String, i64>| {
@@ -297,8 +297,8 @@ impl<K, V> WindowStore<K, V> {
     /// As in Kafka Streams, persistent stores order by key, then start; in-memory stores by start, then key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &WindowStore<String, i64>| {
@@ -326,8 +326,8 @@ impl<K, V> WindowStore<K, V> {
     /// Returns all windows as (key, start, value), optionally in reverse.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &WindowStore<String, i64>| {
@@ -353,8 +353,8 @@ impl<K, V> TimestampedWindowStore<K, V> {
     /// Returns `false` and does nothing if the window has expired.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {
@@ -381,8 +381,8 @@ impl<K, V> TimestampedWindowStoreWithHeaders<K, V> {
     /// since the epoch. Returns `false` and does nothing if the window has expired.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::window_with_headers("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStoreWithHeaders<String, i64>| {
@@ -408,8 +408,8 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// Deletes a window, or returns `false` if it has expired. Kafka Streams: `put` of null.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {
@@ -428,8 +428,8 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// keeps them.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {
@@ -447,8 +447,8 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// Returns windows of a key with `from <= start <= to`, as (start, row), optionally in reverse.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {
@@ -475,8 +475,8 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// Returns windows of several keys as (key, start, row); see [`WindowStore::fetch_range`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {
@@ -505,8 +505,8 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// Returns all windows as (key, start, row), optionally in reverse.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::with_store;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::with_store;
     /// use millstream::prelude::*;
     /// # let kind = Store::<String, i64>::timestamped_window("sums", minutes(1), seconds(10), false);
     /// # with_store(kind, |store: &TimestampedWindowStore<String, i64>| {

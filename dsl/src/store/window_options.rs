@@ -51,7 +51,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Like [`window`](Self::window), with named options.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::{dsl::store::WindowOptions, prelude::*};
     /// let recent = Store::<String, i64>::window_with("recent", WindowOptions::retention(days(1)).retain_duplicates());
     /// StreamsBuilder::exact().add_state_store(recent);

@@ -17,7 +17,7 @@ use super::{Consumed, KStream, source_factory};
 /// Builds a topology with the DSL. Kafka Streams: `StreamsBuilder`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 ///
 /// let builder = StreamsBuilder::exact();
@@ -37,7 +37,7 @@ impl StreamsBuilder {
     /// Some of those defaults can give wrong results, so prefer [`exact`](Self::exact) for a new application.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
     /// builder.stream::<String, i64>("in").to("out");
@@ -182,7 +182,7 @@ impl StreamsBuilder {
     /// StreamsBuilder(TopologyConfig)` and `build(Properties)`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let config = TopologyConfig { optimizations: Optimizations::ALL, ..TopologyConfig::default() };
     /// let builder = StreamsBuilder::with_config(config);
@@ -200,7 +200,7 @@ impl StreamsBuilder {
     /// Reads the records of a topic as a stream: `builder.stream("topic")`, or with options `Consumed::topic(..)`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let both = builder.stream::<String, i64>(Consumed::topics(["one", "two"]).named("numbers"));
@@ -257,7 +257,7 @@ impl StreamsBuilder {
     /// Adds a store that processors can connect to by name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// struct Count;
@@ -300,7 +300,7 @@ impl StreamsBuilder {
     /// no changelog, and every processor can read it without connecting.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::UnversionedGlobalTable);
@@ -387,7 +387,7 @@ impl StreamsBuilder {
     /// `ensure.explicit.internal.resource.naming`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.require_explicit_names();
@@ -402,7 +402,7 @@ impl StreamsBuilder {
     /// An [`exact`](Self::exact) topology is ordered with any of these settings.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.event_time(EventTime::ordered().close_when_idle(seconds(30)));
@@ -452,7 +452,7 @@ impl StreamsBuilder {
     ///   Kafka timestamp.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<String, i64>("clicks").group_by_key();
@@ -468,7 +468,7 @@ impl StreamsBuilder {
     /// Like [`exact`](Self::exact), with the settings of [`with_config`](Self::with_config).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let config = TopologyConfig { require_explicit_names: true, ..TopologyConfig::default() };
     /// let builder = StreamsBuilder::exact_with_config(config);
@@ -485,7 +485,7 @@ impl StreamsBuilder {
     /// Accepts a risk for the whole topology, so that it causes neither an error nor a warning.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::Risk;
     /// let builder = StreamsBuilder::exact();
@@ -502,9 +502,9 @@ impl StreamsBuilder {
     /// Wraps every operator, including DSL operators, for metrics, tracing or checks.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// use millstream::dsl::engine::{Around, ProcessResult, TaskContext, WrappedRecord};
+    /// use millstream::{dsl::engine::{Around, ProcessResult, WrappedRecord}, internal::dsl::TaskContext};
     /// use std::{
     ///     rc::Rc,
     ///     sync::{Arc, Mutex},
@@ -555,7 +555,7 @@ impl StreamsBuilder {
     /// Overrides the default serde of `T`. Operators use it if they neither specify a serde nor inherit one.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// #[derive(Clone)]
@@ -586,7 +586,7 @@ impl StreamsBuilder {
     /// serdes of `K` and `V` for groupings, joins and stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// #[derive(serde::Serialize, serde::Deserialize)]
     /// struct Invoice {
@@ -615,7 +615,7 @@ impl StreamsBuilder {
     /// Reports all violations together, each with the operator's name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");

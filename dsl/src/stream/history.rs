@@ -19,7 +19,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// [`Produced::with_history`]. A replay and the test driver ignore the setting.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").history_before(1_750_000_000_000));
@@ -66,7 +66,7 @@ impl<K, V> Produced<K, V> {
     /// feature store. Default: the output begins at the cut-over.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").history_before(1_750_000_000_000));

@@ -14,7 +14,7 @@ use super::{Consumed, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pai
 /// Builds a topology from explicitly named nodes. Kafka Streams: `Topology` (the low-level API).
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::topology::TopologyBuilder;
 /// struct Upper;
@@ -52,7 +52,7 @@ impl TopologyBuilder {
     /// Starts an empty topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// let mut builder = TopologyBuilder::new();
@@ -69,15 +69,15 @@ impl TopologyBuilder {
     /// `default.key.serde` and `default.value.serde`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::Runner;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::Runner;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// let mut builder = TopologyBuilder::new();
     /// builder.default_serde::<i64>(json()); // as text
     /// builder.add_source::<String, i64>("source", "in");
     /// builder.add_sink::<String, i64>("sink", "out", &["source"]);
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_bytes("in", Some(b"a"), Some(b" 7"), 0)?;
     /// assert_eq!(runner.written()[0].value.as_deref(), Some(&b"7"[..]));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -90,9 +90,9 @@ impl TopologyBuilder {
     /// [`StreamsBuilder::wrap_processors`](crate::stream::StreamsBuilder::wrap_processors).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// use millstream::dsl::{engine::{Around, ProcessResult, TaskContext, WrappedRecord}, topology::TopologyBuilder};
+    /// use millstream::{dsl::{engine::{Around, ProcessResult, WrappedRecord}, topology::TopologyBuilder}, internal::dsl::TaskContext};
     /// use std::{rc::Rc, sync::{Arc, atomic::{AtomicUsize, Ordering}}};
     /// struct Pass;
     /// impl Processor<String, i64, String, i64> for Pass {
@@ -134,7 +134,7 @@ impl TopologyBuilder {
     /// Adds a source of one or more topics.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// let mut builder = TopologyBuilder::new();
@@ -156,7 +156,7 @@ impl TopologyBuilder {
     /// instance per task. The processor forwards records to the nodes that list `name` among their parents.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// struct Double;
@@ -202,7 +202,7 @@ impl TopologyBuilder {
     /// Adds a sink downstream of `parents`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// let mut builder = TopologyBuilder::new();
@@ -231,7 +231,7 @@ impl TopologyBuilder {
     /// `TopicNameExtractor`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// let mut builder = TopologyBuilder::new();
@@ -288,7 +288,7 @@ impl TopologyBuilder {
     /// Adds a store and connects it to `processors`. A duplicate name is a build error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// struct Nothing;
@@ -330,7 +330,7 @@ impl TopologyBuilder {
     /// Connects a processor to stores. Processors that share a store belong to the same sub-topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// struct Nothing;
@@ -365,7 +365,7 @@ impl TopologyBuilder {
     /// Adds a global store, which the processor fills from a whole topic on every instance. All processors can read it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// struct Fill;
@@ -419,7 +419,7 @@ impl TopologyBuilder {
     /// Adds a store filled from a topic that also serves as its changelog. Only `processor` may write it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// struct Fill;
@@ -474,7 +474,7 @@ impl TopologyBuilder {
     /// Validates and returns the immutable topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::TopologyBuilder;
     /// let mut builder = TopologyBuilder::new();

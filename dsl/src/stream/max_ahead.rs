@@ -39,7 +39,7 @@ impl<K, V> Consumed<K, V> {
     /// when you test with real dates.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topic("in").max_ahead(minutes(5))).to("out");

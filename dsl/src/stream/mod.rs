@@ -44,7 +44,7 @@ pub use timestamps::{ExtractInput, TimestampExtractor};
 /// stream of its results. A stream is cheap to clone, does not borrow the builder, and can feed several operators.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let large = builder.stream::<String, i64>("payments").filter(|_card, cents| *cents >= 10_000);
@@ -135,7 +135,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Returns the name of the operator whose output this is.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// assert_eq!(builder.stream::<String, i64>("in").filter_with(|_, _| true, "all").name(), "all");

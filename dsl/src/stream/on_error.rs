@@ -10,7 +10,7 @@ impl<K, V> Consumed<K, V> {
     /// topic, if no other source feeds that topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = Consumed::<String, i64>::topic("clicks").on_error(LogAndContinue).dead_letters("bad-clicks");

@@ -17,7 +17,7 @@ impl Named {
     /// same when upstream operators are added or removed.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("orders");
@@ -32,7 +32,7 @@ impl Named {
     /// Uses a generated name, made of the operator type and a sequence number. This is the default.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("orders");
@@ -54,7 +54,7 @@ impl<S: Into<Arc<str>>> From<S> for Named {
 
 /// Options for reading a topic. A topic name converts to this if both types have a default serde.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let lines = Consumed::<String, String>::topics(["old", "new"])
@@ -121,7 +121,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Reads one topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = Consumed::<String, i64>::topic("orders").named("all-orders");
@@ -135,7 +135,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Reads several topics as one stream. There is no order between records of different topics.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topics(["web-orders", "shop-orders"])).to("orders");
@@ -152,7 +152,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// classic group protocol, and a topology without ordering: [`exact`](super::StreamsBuilder::exact) rejects it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
     /// builder.stream(Consumed::<String, i64>::pattern("orders-.*")).to("orders");
@@ -171,7 +171,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// called for the tombstones of a table: see [`tombstone_time`](Self::tombstone_time).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // The value says when it was measured, in seconds.
@@ -197,7 +197,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// as `invalid_timestamp`. No error handler is called and no dead letter is written.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, _>(Consumed::topic("in").event_time(|seconds: &i64| seconds * 1_000)).to("out");
@@ -229,7 +229,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// stores per task.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let live = Consumed::<String, i64>::topic("prices").offset_reset(OffsetReset::Latest);
@@ -252,7 +252,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Tombstones and records without a key are kept. A table then always has its own changelog.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let payments = builder.stream(Consumed::<String, i64>::topic("payments").repartition());
@@ -268,7 +268,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Sets the name of the source. Default: a generated name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::topic("in").named("orders")).to("out");
@@ -352,8 +352,8 @@ impl<K: DefaultSerde, V: DefaultSerde> From<String> for Consumed<K, V> {
 
 /// Options for writing a topic. A topic name converts to this if the serdes are known.
 /// ```
-/// # use millstream_dsl::testing::millstream;
-/// # use millstream_dsl::testing::Runner;
+/// # use millstream_dsl::internal::millstream;
+/// # use millstream_dsl::internal::testing::Runner;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let stream = builder.stream::<String, i64>("in");
@@ -380,7 +380,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// Writes one topic. Pass a computed name by value, as in `Produced::topic(format!("{stage}-orders"))`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -405,7 +405,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// [`KStream::to_dynamic_with`](super::KStream::to_dynamic_with).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -423,13 +423,13 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// Sets a custom partitioner, which may choose several partitions. Default: murmur2 of the key bytes, as in Java.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
     /// let large_ones_apart = |_: &str, _: &String, n: &i64, _: i32| Some(vec![if *n > 100 { 1 } else { 0 }]);
     /// orders.to(Produced::topic("out").partitioner(large_ones_apart));
-    /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// for n in [7i64, 700] {
     ///     runner.pipe("in", "a".to_owned(), n)?;
     /// }
@@ -447,7 +447,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
     /// Sets the name of the sink. Default: a generated name.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -475,7 +475,7 @@ impl<K: 'static, V: 'static> From<String> for Produced<K, V> {
 
 /// Options for repartitioning a stream.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// builder.accept(Risk::CustomPartitioner);
@@ -512,7 +512,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// ordered topology. A generated name changes with the topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -533,7 +533,7 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// Enforces a partition count, which is also the number of downstream tasks. Default: that of the sources.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -551,14 +551,14 @@ impl<K: 'static, V: 'static> Repartitioned<K, V> {
     /// Sets a custom partitioner. Default: murmur2 of the key bytes.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.accept(Risk::CustomPartitioner);
     /// let orders = builder.stream::<String, i64>("in");
     /// let by_length = |_: &str, key: &String, _: &i64, count: i32| Some(vec![key.len() as i32 % count]);
     /// orders.repartition_with(Repartitioned::named("orders").partitioner(by_length)).to("out");
-    /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "abc".to_owned(), 1i64)?;
     /// assert_eq!(runner.written()[0].partition, Some(3), "one of four partitions");
     /// # Ok::<(), Box<dyn std::error::Error>>(())

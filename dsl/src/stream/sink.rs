@@ -19,7 +19,7 @@ pub trait Partitioner<K, V>: Send + Sync {
     /// empty list drops the record, and several entries multicast it. A nonexistent partition is a production error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// /// Corrections go to every partition; other records are partitioned by key.
@@ -30,7 +30,7 @@ pub trait Partitioner<K, V>: Send + Sync {
     ///     }
     /// }
     /// builder.stream("in").to(Produced::topic("out").partitioner(Corrections));
-    /// let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// for n in [7i64, -7] {
     ///     runner.pipe("in", "a".to_owned(), n)?;
     /// }
@@ -67,7 +67,7 @@ impl<K, V> Outgoing<'_, K, V> {
     /// Returns the record's origin, or `None` during a punctuation.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::stream::Outgoing;
     /// let builder = StreamsBuilder::exact();

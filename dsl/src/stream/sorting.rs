@@ -23,7 +23,7 @@ impl<K, V> Consumed<K, V> {
     /// In the test driver, `finish`, `advance_stream_time` and `advance_wall_clock` also release records.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream(Consumed::<String, i64>::from("in").sort_within(seconds(4))).to("out");
@@ -66,7 +66,7 @@ impl<K, V> Consumed<K, V> {
     /// they are piped, and a replay sorts the topic.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let scores = builder.stream(Consumed::<String, i64>::from("scores").written_by("scorer"));

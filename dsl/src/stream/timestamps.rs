@@ -39,7 +39,7 @@ impl<K, V> TimestampExtractor<K, V> {
     /// passes it to the handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // A record without a timestamp gets the partition time.

@@ -24,7 +24,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// backfill. `|tombstone| tombstone.partition_time.max(0)` deletes directly after the earlier rows.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // The rows take a minute to reach Kafka.

@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{StoreIndex, TaskState};
+use millstream_state::internal::{StoreIndex, TaskState};
 use rustc_hash::FxHashMap;
 
 use super::faults;

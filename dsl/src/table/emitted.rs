@@ -5,7 +5,10 @@
 //! lose a deletion, so those that omit tombstones store their keys. `topology/emitted.rs` adds the stores.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, RecordContext, Row, StateError, StoreKind, WindowStore};
+use millstream_state::{
+    StateError, StoreKind,
+    internal::{KeyValueStore, RecordContext, Row, WindowStore},
+};
 
 use super::{
     KTable, encode, faults, getter, scan,

@@ -1,7 +1,10 @@
 //! Value getters, which look up the rows of a table whether or not it is materialized.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, RecordBuffer, SessionStore, StateError, SuppressBuffer, TaskState, WindowStore};
+use millstream_state::{
+    StateError,
+    internal::{KeyValueStore, RecordBuffer, SessionStore, SuppressBuffer, TaskState, WindowStore},
+};
 
 use crate::{
     engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext, Upcoming},

@@ -44,7 +44,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// Returns the store name for interactive queries, or `None` if the table is unnamed.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
@@ -58,7 +58,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// Returns the store name, generated if the table is unnamed. Any processor can read the store without connecting.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
@@ -71,7 +71,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// Returns a handle for interactive queries. Every instance can serve all keys.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let rates = builder.global_table::<String, i64>("rates");
@@ -84,7 +84,7 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// which the version took effect, so it identifies the version. For queries, use the table instead of this view.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let limits = builder.versioned_global_table::<String, i64>("limits", seconds(5)).with_timestamps();

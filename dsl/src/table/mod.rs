@@ -63,7 +63,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Returns the name of the operator whose output this is.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let counts = builder.stream::<String, i64>("in").group_by_key().count();
@@ -75,7 +75,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Returns the store name for interactive queries, or `None` if there is none.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// assert_eq!(
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// fails: materialize it with [`Materialized::named`](crate::options::Materialized::named).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let counts = builder.stream::<String, i64>("in").group_by_key().count();

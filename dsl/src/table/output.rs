@@ -9,8 +9,11 @@ use std::{
 };
 
 use millstream_state::{
-    Admission, CachedUpdate, KeyValueStore, RecordContext, Refresh, RowOrder, SessionStore, StateError, StoreIndex,
-    UpdateContext, WindowStore,
+    StateError,
+    internal::{
+        Admission, CachedUpdate, KeyValueStore, RecordContext, Refresh, RowOrder, SessionStore, StoreIndex,
+        UpdateContext, WindowStore,
+    },
 };
 
 use crate::{

@@ -1,7 +1,10 @@
 //! Reads all rows of a table's store for a backfill, which sends them to an operator that a deployment has added.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{CachedUpdate, RecordContext, Result, Row, SessionStore, UpdateContext, WindowStore};
+use millstream_state::{
+    Result,
+    internal::{CachedUpdate, RecordContext, Row, SessionStore, UpdateContext, WindowStore},
+};
 
 use super::{faults, output::Forwarder, store::TableStore};
 use crate::engine::{NodeScope, ProcessResult, TaskContext, backfill::StoredRows};

@@ -2,7 +2,10 @@
 use std::rc::Rc;
 
 use crate::engine::Upcoming;
-use millstream_state::{CachedUpdate, KeyValueStore, Refresh, Result, StoreIndex, UpdateContext, VersionedStore};
+use millstream_state::{
+    Result,
+    internal::{CachedUpdate, KeyValueStore, Refresh, StoreIndex, UpdateContext, VersionedStore},
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PutOutcome {

@@ -21,7 +21,10 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{NoChangelog, StateEngine, TaskState};
+use millstream_state::{
+    StateEngine,
+    internal::{NoChangelog, TaskState},
+};
 
 use crate::{
     engine::{
@@ -99,7 +102,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").map_values(|n| n * 2).to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 21i64)?;
     /// assert_eq!(runner.read::<String, i64>("out"), [("a".to_owned(), 42)]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -110,7 +113,7 @@ impl Runner {
     /// Creates a runner with these handlers and a record cache of `cache_bytes`.
     ///
     /// ```
-    /// # use millstream_dsl::{prelude::*, testing::Runner};
+    /// # use millstream_dsl::{prelude::*, internal::testing::Runner};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
     /// let handlers = Handlers { deserialization: std::sync::Arc::new(LogAndContinue), ..Handlers::default() };
@@ -134,7 +137,9 @@ impl Runner {
             handlers: Arc::new(handlers),
             wall_clock_ms: 0,
         };
-        let graph = topology.instantiate(environment, GraphOptions::standalone(GraphPart::All))?;
+        let graph = topology
+            .plan()
+            .instantiate(environment, GraphOptions::standalone(GraphPart::All))?;
         let full_name = |topic: &TopicRef| topic.full_name("app");
         *capture.sinks.borrow_mut() = graph.sinks().iter().map(full_name).collect();
         let sources = graph
@@ -164,7 +169,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?;
     /// assert_eq!(runner.graph().stream_time(), 1_000);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -178,7 +183,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;
     /// assert_eq!(runner.written()[0].timestamp, 0);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -197,7 +202,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?;
     /// assert_eq!(runner.written()[0].timestamp, 1_000);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -225,7 +230,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe_bytes("in", Some(b"a"), Some(&7i64.to_be_bytes()), 0)?;
     /// assert!(runner.pipe_bytes("in", Some(b"a"), Some(b"no number"), 0).is_err());
     /// assert_eq!(runner.read::<String, i64>("out"), [("a".to_owned(), 7)]);
@@ -302,7 +307,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").repartition_with(Repartitioned::named("spread")).to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;
     /// let topics: Vec<String> = runner.written().into_iter().map(|record| record.topic).collect();
     /// assert_eq!(topics, ["app-ordered-spread-repartition", "out"]);
@@ -317,7 +322,7 @@ impl Runner {
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
     /// # let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").to("out");
-    /// # let runner = millstream_dsl::testing::Runner::new(&builder.build()?)?;
+    /// # let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
     /// runner.pipe("in", "a".to_owned(), 1i64)?;
     /// assert_eq!(runner.read::<String, i64>("out"), [("a".to_owned(), 1)]);
     /// assert_eq!(runner.read::<String, i64>("elsewhere"), []);

@@ -1,12 +1,11 @@
 //! Queries on stores that keep several rows per key.
 use std::{any::Any, rc::Rc};
 
-use millstream_state::{KeyValueStore, StateError};
+use millstream_state::{StateError, internal::KeyValueStore};
 
 use crate::engine::BoxError;
 
 /// Builds the value of a key from its rows.
-#[doc(hidden)]
 pub trait Assemble: Any + Send + Sync {
     /// Returns the value's timestamp, and its bytes for the store's value serde.
     fn value(
@@ -35,7 +34,6 @@ pub trait Assemble: Any + Send + Sync {
 }
 
 /// The reason that a value could not be assembled.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum AssembleError {
     #[error(transparent)]

@@ -53,7 +53,7 @@ impl Optimizations {
     /// Parses the Kafka Streams setting: `none`, `all`, or a comma-separated list of names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::Optimizations;
     /// let two = Optimizations::parse("merge.repartition.topics, single.store.self.join")?;
@@ -100,7 +100,7 @@ impl UpgradeFrom {
     /// Parses a version such as `3.4`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::UpgradeFrom;
     /// assert_eq!(UpgradeFrom::parse("3.4"), Ok(UpgradeFrom { major: 3, minor: 4 }));
@@ -137,7 +137,7 @@ pub enum StoreFormat {
 /// Settings for building a topology. Kafka Streams: `TopologyConfig`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let config = TopologyConfig { optimizations: Optimizations::ALL, ..TopologyConfig::default() };
 /// let builder = StreamsBuilder::with_config(config);

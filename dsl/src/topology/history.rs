@@ -6,14 +6,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    TopicKind, TopicRef, Topology, TopologyWriter,
+    TopicKind, TopicRef, TopologyPlan, TopologyWriter,
     analysis::flow::Flow,
     node::{descendants, topics_read},
     operator::History,
 };
 
 /// The warm-start plan of a topology, which is empty if no source has history. Not a stable interface.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct HistoryPlan {
     /// The first event time that is taken from the source topics.
@@ -60,11 +59,10 @@ impl HistoryPlan {
     }
 }
 
-#[doc(hidden)]
-impl Topology {
+impl TopologyPlan<'_> {
     /// Whether start-up fails if it finds that old records are missing.
-    pub fn refuses_missing_history(&self) -> bool {
-        self.inner.analysis.exact_rules.refuses_missing_history
+    pub fn refuses_missing_history(self) -> bool {
+        self.0.inner.analysis.exact_rules.refuses_missing_history
     }
 }
 

@@ -19,25 +19,24 @@ use crate::engine::{
 };
 
 use super::{
-    Topology, TopologyData,
+    Topology, TopologyData, TopologyPlan,
     node::{Node, NodeKind, store_users},
 };
 
-impl Topology {
+impl TopologyPlan<'_> {
     /// Creates the operators that `options` selects.
-    #[doc(hidden)]
     pub fn instantiate(
-        &self,
+        self,
         mut environment: TaskEnvironment,
         options: GraphOptions<'_>,
     ) -> Result<TaskGraph, Box<ProcessError>> {
-        let selection = select(self, options.part)?;
+        let selection = select(self.0, options.part)?;
         if !matches!(options.part, GraphPart::All) && selection.2.iter().any(|sink| self.is_partitioned_by_input(sink))
         {
             Arc::make_mut(&mut environment.handlers).keep_source_bytes = true;
         }
         let is_backfilling = matches!(options.part, GraphPart::BackfillingTask(_));
-        let mut graph = assemble(self, selection, environment, is_backfilling)?;
+        let mut graph = assemble(self.0, selection, environment, is_backfilling)?;
         options.start(&mut graph)?;
         Ok(graph)
     }
@@ -176,7 +175,7 @@ fn instantiate_operator(
     if let Some(exit) = data.request_plan.exits.get(&node.name) {
         port = port.wrapped(&node.name, Rc::new(exit.clone()));
     }
-    if topology.is_version() && node.has_side_effect() {
+    if topology.plan().is_version() && node.has_side_effect() {
         port = port.wrapped(&node.name, Rc::new(WithholdsCalls));
     }
     if data.history.skipping.contains(&node.name) {

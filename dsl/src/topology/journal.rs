@@ -5,14 +5,13 @@ use std::{
 };
 
 use super::{
-    Lane, OrderPlan, TopicRef, Topology, TopologyData,
+    Lane, OrderPlan, TopicRef, Topology, TopologyData, TopologyPlan,
     node::{Node, is_internal, reachable_from, topic_readers},
     operator::History,
 };
 use crate::engine::following::{RawCorrector, RawExtractor, Repeat};
 
 /// What the sources declare about their journals. Not a stable interface.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct JournalSources {
     /// The topics that are read as tables.
@@ -42,13 +41,12 @@ pub(super) struct VersionPlan {
     inherited: BTreeMap<String, i64>,
 }
 
-#[doc(hidden)]
-impl Topology {
+impl TopologyPlan<'_> {
     /// `inherited` has the sources that begin in another version's journal, each with the time since which that is whole.
     #[must_use]
-    pub fn as_version(&self, inherited: BTreeMap<String, i64>) -> Self {
+    pub fn as_version(self, inherited: BTreeMap<String, i64>) -> Topology {
         let mut order = self.order_plan().clone();
-        for part in self.subtopologies() {
+        for part in self.0.subtopologies() {
             if order.lanes.iter().all(|lane| lane.subtopology != part.id) {
                 order.sources.extend_from_slice(&part.sources);
                 order.lanes.push(Lane {
@@ -60,24 +58,24 @@ impl Topology {
                 });
             }
         }
-        Self {
+        Topology {
             version: Some(Arc::new(VersionPlan { order, inherited })),
-            ..self.clone()
+            ..self.0.clone()
         }
     }
 
-    pub fn is_version(&self) -> bool {
-        self.version.is_some()
+    pub fn is_version(self) -> bool {
+        self.0.version.is_some()
     }
 
     /// If a source begins in another version's journal, returns the time since which that is whole.
-    pub fn inherited_since(&self, topic: &str) -> Option<i64> {
-        self.version.as_ref()?.inherited.get(topic).copied()
+    pub fn inherited_since(self, topic: &str) -> Option<i64> {
+        self.0.version.as_ref()?.inherited.get(topic).copied()
     }
 
     /// Returns why the topology cannot keep a journal.
-    pub fn journal_obstacle(&self) -> Option<String> {
-        let (data, parts) = (&*self.inner, self.subtopologies());
+    pub fn journal_obstacle(self) -> Option<String> {
+        let (data, parts) = (&*self.0.inner, self.0.subtopologies());
         if !data.event_time.exact || parts.is_empty() {
             return Some("it needs StreamsBuilder::exact(), and a stream or a table".to_owned());
         }
@@ -99,8 +97,8 @@ impl Topology {
     }
 
     /// Returns why the topology would have wrong state as a follower.
-    pub fn follower_obstacle(&self) -> Option<String> {
-        let mut missed = self.inner.after_skipped_calls();
+    pub fn follower_obstacle(self) -> Option<String> {
+        let mut missed = self.0.inner.after_skipped_calls();
         let (call, node) = missed.find(|(_, node)| node.has_state() && !node.stores_replies())?;
         Some(format!(
             "a follower does not make the async calls of {}, so {} would lack their results; if the calls may be repeated, opt in \
@@ -110,9 +108,10 @@ impl Topology {
     }
 
     /// Whether a follower computes all results of an output topic.
-    pub fn follower_computes(&self, topic: &str) -> bool {
+    pub fn follower_computes(self, topic: &str) -> bool {
         let topic = Some(TopicRef::External(topic.into()));
-        self.inner
+        self.0
+            .inner
             .after_skipped_calls()
             .all(|(_, node)| node.sink_topic() != topic.as_ref())
     }

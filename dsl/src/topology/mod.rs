@@ -1,11 +1,13 @@
 //! The immutable topology: nodes, stores, sub-topologies, internal topics, co-partition groups.
-mod analysis;
-mod assemble;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod analysis;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod assemble;
 mod attempt;
 mod build;
 mod call_site;
-#[doc(hidden)]
-pub mod changes;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod changes;
 mod config;
 mod counted_topics;
 pub(crate) mod derivation;
@@ -13,20 +15,23 @@ mod describe;
 pub(crate) mod direct_branches;
 mod draw;
 pub(crate) mod emitted;
-mod endpoints;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod endpoints;
 mod error;
 mod event_time;
 mod fingerprint;
 mod graph_node;
 mod group;
 mod hazard;
-mod history;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod history;
 mod holding;
 mod instantiate;
 mod internal;
 pub(crate) mod java_hash;
 mod java_tree;
-mod journal;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod journal;
 pub(crate) mod keys;
 mod naming;
 pub(crate) mod node;
@@ -34,9 +39,10 @@ mod nodes;
 pub(crate) mod operator;
 mod optimize;
 mod origin;
-#[doc(hidden)]
-pub mod paths;
-mod placement;
+pub(crate) mod paths;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod placement;
+pub(crate) mod plan;
 pub(crate) mod requests;
 mod risk;
 mod rules;
@@ -55,38 +61,29 @@ use crate::engine::ProcessorWrapper;
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 pub use crate::stream::TopologyBuilder;
 pub use analysis::own_updates::OwnUpdates;
-#[doc(hidden)]
-pub use analysis::{
+pub(crate) use analysis::{
     changelog_order::ChangelogOrder,
     keyed_inputs::KeyedInputs,
-    ordering::{Lane, OrderPlan, Writer},
-    outputs::OutputPlan,
+    ordering::{Lane, OrderPlan},
     routes::KeyRoute,
     time_dependence::InterleavingPlan,
 };
 pub(crate) use analysis::{deadlines::Ttl, routes::Route};
-#[doc(hidden)]
-pub use assemble::{Assemble, AssembleError};
+pub(crate) use assemble::{Assemble, AssembleError};
 pub(crate) use call_site::CallSite;
-#[doc(hidden)]
-pub use changes::{CommittedTask, OutdatedEntries, StoreKeys, manifest, moves};
+pub(crate) use changes::{manifest, moves};
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
-#[doc(hidden)]
-pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Step};
 pub(crate) use hazard::{Hazard, is_always_null};
-#[doc(hidden)]
-pub use history::HistoryPlan;
+pub(crate) use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
-#[doc(hidden)]
-pub use journal::JournalSources;
+pub(crate) use journal::JournalSources;
 pub use node::{SinkTarget, SourceTopics};
 pub(crate) use operator::{Declared, Operator, TopicKind};
 pub use origin::StoreOrigin;
-#[doc(hidden)]
-pub use placement::PlacedInput;
+pub(crate) use plan::TopologyPlan;
 pub use risk::Risk;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
@@ -191,7 +188,7 @@ impl Topology {
     /// Returns the sub-topologies in ID order, excluding global tables. Each has one task per partition.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let words = builder.stream::<String, String>("lines").select_key(|_, word| word.clone());
@@ -210,7 +207,7 @@ impl Topology {
     /// [`Subtopology::copartition_groups`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let left = builder.stream::<String, i64>("left");
@@ -227,27 +224,11 @@ impl Topology {
         groups.retain(|group| group.len() > 1);
         groups
     }
-    /// Returns the co-partition groups whose topics are all in `sources`, as Kafka Streams sends them to the brokers:
-    /// by full name, in hash set order, and including groups of one topic.
-    ///
-    /// `turned` reverses the insertion order, which matters where names share a hash bucket.
-    #[doc(hidden)]
-    pub fn told_copartition_groups(&self, application_id: &str, sources: &[&str], turned: bool) -> Vec<Vec<String>> {
-        let groups = group::java_copartition_groups(&self.inner.java_copartitions, application_id);
-        let names = |group: Vec<TopicRef>| group.iter().map(|t| t.full_name(application_id)).collect();
-        let mut groups: Vec<Vec<String>> = groups.into_iter().map(names).collect();
-        groups.retain(|group| group.iter().all(|name| sources.contains(&name.as_str())));
-        if turned {
-            groups.iter_mut().for_each(|group| group.reverse());
-            groups.reverse();
-        }
-        java_hash::java_order_of_sets(&groups)
-    }
     /// Returns exactly the text of Java's `Topology.describe()`. Use it to compare with a Java application, or to see
     /// how a change affects topic and store names.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").to("out");
@@ -270,7 +251,7 @@ impl Topology {
     /// stores. Names of internal topics are without the application ID, as in [`describe`](Self::describe).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").to("out");
@@ -292,7 +273,7 @@ impl Topology {
     /// Returns a [Mermaid](https://mermaid.js.org) flowchart of the sub-topologies, operators, topics and stores.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, String>("in").to("out");
@@ -326,7 +307,7 @@ impl Topology {
     /// Returns the global stores. Every instance restores them from their `source_changelog` topics before it runs.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
@@ -341,7 +322,7 @@ impl Topology {
     /// Returns all stores: those of the sub-topologies, then the global ones.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
@@ -358,7 +339,7 @@ impl Topology {
     /// Returns a hash of the structure and names. It is stored with the state to detect a changed topology.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let fingerprint = |store: &str| {
     ///     let builder = StreamsBuilder::exact();
@@ -372,10 +353,14 @@ impl Topology {
     pub fn fingerprint(&self) -> u64 {
         self.inner.fingerprint
     }
+    /// Returns the event-time settings that the topology was built with.
+    pub fn event_time(&self) -> EventTime {
+        self.inner.event_time
+    }
     /// Returns whether any sink chooses its topic per record, so that output topics are not known in advance.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
@@ -394,11 +379,5 @@ impl Topology {
     /// [`Risk::Feedback`] describes.
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
-    }
-    /// Whether records reach the output topic after a key change without a repartition. Several tasks can then write
-    /// one key, in any order.
-    #[doc(hidden)]
-    pub fn is_rekeyed_output(&self, topic: &str) -> bool {
-        self.inner.rekeyed_outputs.contains(topic)
     }
 }

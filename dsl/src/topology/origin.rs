@@ -2,10 +2,9 @@
 use std::{any::type_name, sync::Arc};
 
 use super::{
-    Assemble, StoreBuilder, TopicRef, Topology,
+    StoreBuilder, TopicRef, Topology,
     keys::{KeyFormat, Merge},
     node::{depth_first_upstream, store_owner, store_users, topics_read},
-    operator::State,
 };
 use crate::serde::{RowText, SerdeError, SharedSerde, write};
 
@@ -28,7 +27,7 @@ impl Topology {
     /// Returns the owner of a store's rows, or `None` if there is no such store.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::topology::StoreOrigin;
     /// let builder = StreamsBuilder::exact();
@@ -109,36 +108,6 @@ impl Topology {
         });
         Arc::make_mut(&mut self.merges).insert(store.into(), merge);
         Ok(self)
-    }
-
-    /// Returns a function from a start to its window, which gives `None` unless the windows of the store vary in length.
-    #[doc(hidden)]
-    pub fn varying_windows(&self, store: &str) -> impl Fn(i64) -> Option<crate::window::Window> + use<> {
-        let windows = self.any_store_named(store).and_then(|store| store.windows.clone());
-        move |start| windows.as_ref()?.starting_at(start)
-    }
-
-    /// Returns the assembler of a store, or `None` if the store has one row per key.
-    #[doc(hidden)]
-    pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {
-        self.any_store_named(store)?.assembler.clone()
-    }
-
-    /// Returns the topic of a source table or read-only store, whether or not that topic serves as its changelog.
-    #[doc(hidden)]
-    pub fn source_table_topic(&self, store: &str) -> Option<&Arc<str>> {
-        Some(&self.store_named(store)?.table_source.as_ref()?.topic)
-    }
-
-    /// Returns the operator and the store of each join with a global table.
-    #[doc(hidden)]
-    pub fn global_joins(&self) -> Vec<(&str, &str)> {
-        let nodes = self.inner.nodes.iter();
-        let joins = nodes.filter_map(|node| match &node.operator.state {
-            State::Global(store) => Some((&*node.name, &**store)),
-            _ => None,
-        });
-        joins.collect()
     }
 
     /// Returns whether the stores of a node's sub-topology hold keys in the encoding of the input.

@@ -7,7 +7,7 @@ use millstream_state::StoreKind;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    StoreBuilder, TopicKind, TopicRef, Topology, TopologyData,
+    StoreBuilder, TopicKind, TopicRef, TopologyData, TopologyPlan,
     manifest::Kind,
     node::{
         Node, children, is_internal, operator_parts, owned_stores, parents, store_owner, store_users, timing,
@@ -147,10 +147,9 @@ pub enum HoldKind {
     Other,
 }
 
-#[doc(hidden)]
-impl Topology {
-    pub fn paths(&self) -> Paths {
-        let (data, mut ends) = (&*self.inner, BTreeMap::<String, BTreeSet<usize>>::new());
+impl TopologyPlan<'_> {
+    pub fn paths(self) -> Paths {
+        let (data, mut ends) = (&*self.0.inner, BTreeMap::<String, BTreeSet<usize>>::new());
         for (index, node) in data.nodes.iter().enumerate() {
             let name = match node.sink_topic() {
                 Some(topic) if !is_internal(topic) => topic.name().to_string(),

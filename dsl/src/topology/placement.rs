@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    Nodes, OffsetReset, Subtopology, TopicKind, TopicRef, Topology,
+    Nodes, OffsetReset, Subtopology, TopicKind, TopicRef, TopologyPlan,
     moves::stateful_inputs,
     node::{is_internal, parents_in_task, reachable, store_users, topic_readers, topics_read},
     source_errors::own_errors,
@@ -22,7 +22,6 @@ use crate::{
 };
 
 /// A source topic whose partitions divide state. Not a stable interface.
-#[doc(hidden)]
 pub struct PlacedInput<'a> {
     pub topic: &'a TopicRef,
     pub reset: OffsetReset,
@@ -33,7 +32,6 @@ pub struct PlacedInput<'a> {
 }
 millstream_record::opaque_debug!(PlacedInput<'a>);
 
-#[doc(hidden)]
 impl PlacedInput<'_> {
     pub fn hash(&self, key: &[u8]) -> u32 {
         murmur2(self.keys.hashed(key))
@@ -68,19 +66,21 @@ impl PlacedInput<'_> {
     }
 }
 
-#[doc(hidden)]
-impl Topology {
+impl<'a> TopologyPlan<'a> {
     /// Returns the source topics whose misplaced records are rejected.
-    pub fn placed_inputs(&self) -> impl Iterator<Item = PlacedInput<'_>> {
-        self.subtopologies().iter().flat_map(|part| self.placed_inputs_of(part))
+    pub fn placed_inputs(self) -> impl Iterator<Item = PlacedInput<'a>> {
+        self.0
+            .subtopologies()
+            .iter()
+            .flat_map(move |part| self.placed_inputs_of(part))
     }
 
-    fn placed_inputs_of<'a>(&'a self, part: &'a Subtopology) -> Vec<PlacedInput<'a>> {
-        let data = &*self.inner;
+    fn placed_inputs_of(self, part: &'a Subtopology) -> Vec<PlacedInput<'a>> {
+        let data = &*self.0.inner;
         if !data.event_time.exact {
             return Vec::new();
         }
-        let (mut keyed, sources) = (stateful_inputs(self, part), part.sources.iter().zip(&part.resets));
+        let (mut keyed, sources) = (stateful_inputs(self.0, part), part.sources.iter().zip(&part.resets));
         let outputs = self.keyed_inputs().iter().filter(|inputs| inputs.is_sink);
         keyed.extend(outputs.flat_map(|inputs| inputs.topics.clone()));
         let placed = sources.filter(|(topic, _)| !is_internal(topic) && keyed.contains(topic));
@@ -98,10 +98,10 @@ impl Topology {
     }
 
     /// Makes the sources of a task reject misplaced records. `partitions` returns the partition count of a topic.
-    pub fn reject_misplaced(&self, graph: &mut TaskGraph, partitions: impl Fn(&str) -> i32) {
+    pub fn reject_misplaced(self, graph: &mut TaskGraph, partitions: impl Fn(&str) -> i32) {
         let topics = &graph.source_topics;
         let is_own = |part: &&Subtopology| topics.first().is_some_and(|topic| part.sources.contains(topic));
-        let own = self.subtopologies().iter().filter(is_own);
+        let own = self.0.subtopologies().iter().filter(is_own);
         for input in own.flat_map(|part| self.placed_inputs_of(part)) {
             if let partitions @ 2.. = partitions(input.topic.name())
                 && let Some((_, entry)) = (topics.iter().zip(&mut graph.entries)).find(|(t, _)| *t == input.topic)

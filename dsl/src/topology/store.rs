@@ -1,7 +1,7 @@
 //! Stores of a topology and the configs of their changelogs.
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::{StoreBackend, StoreKind, StoreSpec, internal::LoggedHeaders};
 
 use super::{InternalTopic, StoreSource, manifest::Settings};
 use crate::{serde::RowText, window::DAY_MS};

@@ -4,7 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
+use millstream_state::{StoreBackend, StoreKind, internal::LoggedHeaders};
 
 use crate::engine::{NodeFactory, OffsetReset, ProcessorWrapper, SourceFactory};
 

@@ -73,7 +73,7 @@ impl CalendarWindows {
     /// Days from midnight to midnight.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let day = CalendarWindows::days("Europe/Berlin").window_at(1_743_336_000_000); // 30 March 2025
     /// assert_eq!(day.end - day.start, 23 * 3_600_000);
@@ -85,7 +85,7 @@ impl CalendarWindows {
     /// Weeks that start on Monday.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(CalendarWindows::weeks("UTC").window_at(0).end, 4 * 86_400_000); // 5 January 1970
     /// ```
@@ -96,7 +96,7 @@ impl CalendarWindows {
     /// Months that start on their first day.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(CalendarWindows::months("UTC").window_at(0).end, 31 * 86_400_000);
     /// ```
@@ -109,7 +109,7 @@ impl CalendarWindows {
     /// one that they repeat counts the first time.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(CalendarWindows::days("UTC").offset(hours(17)).window_at(0).end, 17 * 3_600_000);
     /// ```
@@ -121,7 +121,7 @@ impl CalendarWindows {
     /// Sets how long after its end a window accepts records. Default: zero.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
     /// assert_eq!(CalendarWindows::days("UTC").grace(seconds(5)).grace_ms(), 5_000);
@@ -135,7 +135,7 @@ impl CalendarWindows {
     /// before the epoch. The result has no meaning for a definition that `build()` rejects.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// assert_eq!(CalendarWindows::days("UTC").window_at(5), Window { start: 0, end: 86_400_000 });
     /// ```

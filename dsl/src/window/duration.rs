@@ -6,7 +6,7 @@ pub(crate) const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// Creates a duration of `n` milliseconds.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let windows = TimeWindows::of(millis(250)).grace(seconds(0));
@@ -24,7 +24,7 @@ pub const fn millis(n: u64) -> Duration {
 /// Creates a duration of `n` seconds.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let windows = TimeWindows::of(seconds(5)).grace(seconds(0));
@@ -42,7 +42,7 @@ pub const fn seconds(n: u64) -> Duration {
 /// Creates a duration of `n` minutes.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
@@ -60,7 +60,7 @@ pub const fn minutes(n: u64) -> Duration {
 /// Creates a duration of `n` hours.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let windows = TimeWindows::of(hours(1)).grace(seconds(0));
@@ -78,7 +78,7 @@ pub const fn hours(n: u64) -> Duration {
 /// Creates a duration of `n` 24-hour days. Daily windows start at midnight UTC.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let windows = TimeWindows::of(days(1)).grace(seconds(0));

@@ -7,7 +7,7 @@ use super::{DAY_MS, StatesGrace, whole_millis};
 /// `[time - before, time + after]`. No grace period by default. Kafka Streams: `JoinWindows.ofTimeDifferenceAndGrace`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::window::{JoinWindows, minutes, seconds};
 /// // The right record is at most a minute older and at most ten seconds younger than the left one.
@@ -29,7 +29,7 @@ impl JoinWindows {
     /// Joins records whose timestamps differ by at most `difference` in either direction, with no grace period.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let views = builder.stream::<String, i64>("in");
@@ -61,7 +61,7 @@ impl JoinWindows {
     /// the window size, unless set with [`grace`](Self::grace).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::new();
     /// let clicks = builder.stream::<String, String>("clicks");
@@ -89,7 +89,7 @@ impl JoinWindows {
     /// Matches records of the other stream up to this much earlier. Default: the difference given to [`of`](Self::of).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -114,7 +114,7 @@ impl JoinWindows {
     /// Matches records of the other stream up to this much later. Default: the difference given to [`of`](Self::of).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.stream::<String, i64>("in");
@@ -140,7 +140,7 @@ impl JoinWindows {
     /// starts is a build error. Kafka Streams: `after` with a negative difference.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let alarms = builder.stream::<String, i64>("in");
@@ -166,7 +166,7 @@ impl JoinWindows {
     /// is a build error. Kafka Streams: `before` with a negative difference.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let starts = builder.stream::<String, i64>("in");
@@ -192,7 +192,7 @@ impl JoinWindows {
     /// results of left and outer joins. Default: zero; an exact topology must state it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let views = builder.stream::<String, i64>("in");

@@ -50,7 +50,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// fails.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
     /// let mut starts = Vec::new();
@@ -66,7 +66,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// emitted this long, plus the grace period, after the start of its window.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
     /// assert_eq!(TimeWindows::of(seconds(10)).size_ms(), 10_000);
@@ -76,7 +76,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// Returns the grace period in milliseconds: how long after its end a window accepts records.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
     /// assert_eq!(TimeWindows::of(seconds(10)).grace(seconds(5)).grace_ms(), 5_000);
@@ -85,7 +85,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// Returns whether a window ever closes, so that results can wait for it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
     /// assert!(TimeWindows::of(seconds(10)).closes());
@@ -95,7 +95,7 @@ pub trait Windows: Clone + Send + Sync + 'static {
     /// Returns the build error message if the definition is invalid.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// use millstream::dsl::window::Windows;
     /// let builder = StreamsBuilder::exact();

@@ -6,7 +6,7 @@ use super::{StatesGrace, whole_millis};
 /// Sessions: records of a key belong together as long as no gap between them is longer than the inactivity gap. Both
 /// ends are inclusive. No grace period by default. Kafka Streams: `SessionWindows.ofInactivityGapAndGrace`.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let visits = SessionWindows::of(millis(10)).grace(millis(100));
@@ -31,7 +31,7 @@ impl SessionWindows {
     /// Creates sessions that end after `gap` of inactivity, with no grace period. A zero gap merges equal timestamps.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("visits").retention(hours(2));
@@ -63,7 +63,7 @@ impl SessionWindows {
     /// The changelog outlasts the retention by a day, so set a retention of `2 * gap + grace` if the gap is longer than that.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let visits = SessionWindows::of(seconds(10)).grace(minutes(1));

@@ -6,7 +6,7 @@ use super::{StatesGrace, whole_millis};
 /// Sliding windows: two records share a window if their timestamps differ by at most the given difference. Both ends
 /// are inclusive. No grace period by default. Kafka Streams: `SlidingWindows.ofTimeDifferenceAndGrace`.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let windows = SlidingWindows::of(millis(10)).grace(millis(100));
@@ -34,7 +34,7 @@ impl SlidingWindows {
     /// [`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument).
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = SlidingWindows::of(seconds(10)).grace(seconds(0));
@@ -61,7 +61,7 @@ impl SlidingWindows {
     /// are dropped. Default: zero; an exact topology must state it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = SlidingWindows::of(seconds(10)).grace(seconds(5));

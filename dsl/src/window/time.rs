@@ -9,7 +9,7 @@ use super::{StatesGrace, Window, Windows, whole_millis};
 /// Without a grace period, the default, a window closes at its end. Kafka Streams: `TimeWindows.ofSizeAndGrace`.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// use millstream::dsl::window::{TimeWindows, minutes, seconds};
 /// let per_minute = TimeWindows::of(minutes(1)).grace(seconds(5));
@@ -30,7 +30,7 @@ impl TimeWindows {
     /// Creates tumbling windows of `size` with no grace period. A size below 1 ms is a build error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let kept = Materialized::named("per-minute").retention(hours(1));
@@ -60,7 +60,7 @@ impl TimeWindows {
     /// size. An interval below 1 ms or above the size is a build error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let last_ten_minutes = TimeWindows::of(minutes(10)).advance_by(minutes(5)).grace(seconds(0));
@@ -83,7 +83,7 @@ impl TimeWindows {
     /// are dropped. Default: zero; an exact topology must state it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let windows = TimeWindows::of(seconds(10)).grace(seconds(5));

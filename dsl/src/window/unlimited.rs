@@ -3,7 +3,7 @@ use super::{Window, Windows};
 
 /// A single window with a start and no end. Earlier records belong to no window. Kafka Streams: `UnlimitedWindows`.
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let builder = StreamsBuilder::exact();
 /// let since = UnlimitedWindows::of().start_on(1_000);
@@ -26,7 +26,7 @@ impl UnlimitedWindows {
     /// Creates a window that starts at the epoch, which gives one aggregate per key under a windowed key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.stream::<String, i64>("in").group_by_key().windowed_by(UnlimitedWindows::of()).count_with("counts");
@@ -46,7 +46,7 @@ impl UnlimitedWindows {
     /// one is a build error.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let since_the_launch = UnlimitedWindows::of().start_on(5_000);

@@ -18,7 +18,7 @@ pub struct Window {
 /// binary format of the [windowed serdes](crate::serde::TimeWindowedSerde).
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let key = Windowed { key: "ann", window: Window { start: 0, end: 60_000 } };
 /// assert_eq!(key.to_string(), "[ann@0/60000]");

@@ -1,5 +1,5 @@
 //! Invalid arguments are rejected at the same point as in Kafka Streams.
-use millstream_dsl::{engine::ProcessErrorKind, testing::Runner, topology::ViolationKind};
+use millstream_dsl::{engine::ProcessErrorKind, internal::testing::Runner, topology::ViolationKind};
 
 use super::*;
 

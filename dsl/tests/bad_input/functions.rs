@@ -4,9 +4,9 @@ use millstream_dsl::{
     driver::{DriverError, TopologyTestDriver},
     engine::ProcessErrorKind,
     grouped::KGroupedStream,
+    internal::testing::Runner,
     processor::FixedKeyContext,
     stream::{ExtractInput, Partitioner},
-    testing::Runner,
     window::Windows,
 };
 

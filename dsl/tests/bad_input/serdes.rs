@@ -2,7 +2,7 @@
 //! operator. An exception handler can skip the record, but a stored row that cannot be read always stops the task.
 use std::sync::Arc;
 
-use millstream_dsl::{engine::ProcessErrorKind, serde::SerdeError, testing::Runner};
+use millstream_dsl::{engine::ProcessErrorKind, internal::testing::Runner, serde::SerdeError};
 
 use super::*;
 

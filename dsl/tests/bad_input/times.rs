@@ -1,6 +1,6 @@
 //! Late records, and negative and maximal timestamps, in every windowed operator. Tests are built with overflow checks,
 //! so an overflow panics, which surfaces as an operator error.
-use millstream_dsl::{driver::TopologyTestDriver, engine::ProcessErrorKind, testing::Runner};
+use millstream_dsl::{driver::TopologyTestDriver, engine::ProcessErrorKind, internal::testing::Runner};
 
 use super::*;
 

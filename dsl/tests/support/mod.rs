@@ -7,11 +7,13 @@
 use std::{error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
-    engine::{Collector, GraphOptions, GraphPart, TaskEnvironment, TaskGraph},
+    internal::{Collector, GraphOptions, GraphPart, TaskEnvironment, TaskGraph, testing::Runner},
     prelude::*,
-    testing::Runner,
 };
-use millstream_state::{NoChangelog, StateEngine, TaskState};
+use millstream_state::{
+    StateEngine,
+    internal::{NoChangelog, TaskState},
+};
 
 pub(crate) type TestResult = Result<(), Box<dyn Error>>;
 
@@ -54,6 +56,7 @@ pub(crate) fn first_task(topology: &Topology, collector: Rc<dyn Collector>, hand
         wall_clock_ms: 0,
     };
     topology
+        .plan()
         .instantiate(environment, GraphOptions::standalone(GraphPart::Task(0)))
         .unwrap()
 }

@@ -2,13 +2,10 @@
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
-    engine::{
-        Collector, CollectorError, OutgoingRecord, ProcessErrorKind, ProcessingHandler, RawHeaders, RawRecord,
-        Response, SinkTopic, SourceIndex,
-    },
+    engine::{ProcessErrorKind, ProcessingHandler, RawHeaders, RawRecord, Response},
+    internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, SourceIndex, testing::Runner},
     prelude::*,
     serde::SerdeError,
-    testing::Runner,
 };
 
 use crate::support::{TestResult, continuing, first_task, input, text, with_dead_letters};

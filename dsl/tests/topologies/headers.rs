@@ -3,8 +3,8 @@
 
 use millstream_dsl::{
     driver::{DriverError, OutputRecord, TopologyTestDriver},
+    internal::testing::Runner,
     prelude::*,
-    testing::Runner,
 };
 
 use crate::support::{FnProcessor, TestResult};

@@ -1,9 +1,9 @@
 //! Tests topology optimization and `TopologyConfig`.
 
 use millstream_dsl::{
+    internal::testing::Runner,
     prelude::*,
     serde::SerdeError,
-    testing::Runner,
     topology::{StoreFormat, UpgradeFrom},
 };
 use millstream_state::StoreBackend;

@@ -1,7 +1,7 @@
 //! Tests the Processor API: store access, punctuations, and forwarding to child nodes.
 use std::time::Duration;
 
-use millstream_dsl::{engine::ProcessErrorKind, prelude::*, store::Handle, testing::Runner};
+use millstream_dsl::{engine::ProcessErrorKind, internal::testing::Runner, prelude::*, store::Handle};
 
 use crate::support::{FnProcessor, TestResult, input, text, values};
 

@@ -1,5 +1,5 @@
 //! Tests that the partitioning rules of a repartition topic follow the name that ordering gives it.
-use millstream_dsl::{prelude::*, topology::changes};
+use millstream_dsl::{internal::changes, prelude::*};
 
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Key {

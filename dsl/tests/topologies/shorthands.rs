@@ -1,5 +1,5 @@
 //! Short forms of common calls, and the type inference that existing programs rely on.
-use millstream_dsl::{prelude::*, store::WindowOptions, testing::with_store};
+use millstream_dsl::{internal::testing::with_store, prelude::*, store::WindowOptions};
 
 use crate::support::{TestResult, input};
 

@@ -1,7 +1,7 @@
 //! Store lookups from a processor: forward and reverse, over one key and over a range.
 use std::error::Error;
 
-use millstream_dsl::{prelude::*, store::StoreFailure, testing::Runner};
+use millstream_dsl::{internal::testing::Runner, prelude::*, store::StoreFailure};
 
 use crate::support::{TestResult, input, text, values};
 

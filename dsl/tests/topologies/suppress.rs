@@ -1,6 +1,6 @@
 //! The `suppress` operator: a full buffer, lookups of buffered keys, and aborts.
 
-use millstream_dsl::{engine::ProcessErrorKind, prelude::*, serde::TimeWindowedSerde, testing::Runner};
+use millstream_dsl::{engine::ProcessErrorKind, internal::testing::Runner, prelude::*, serde::TimeWindowedSerde};
 
 use crate::support::{TestResult, continuing, text, topology, values};
 

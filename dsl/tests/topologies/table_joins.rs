@@ -2,8 +2,8 @@
 use std::error::Error;
 
 use millstream_dsl::{
+    internal::testing::{Runner, Written},
     prelude::*,
-    testing::{Runner, Written},
 };
 
 use crate::support::{TestResult, continuing, text, values};

@@ -1,7 +1,7 @@
 //! `transform_values` on tables, with stores and timestamps.
 use std::error::Error;
 
-use millstream_dsl::{prelude::*, testing::Runner};
+use millstream_dsl::{internal::testing::Runner, prelude::*};
 
 use crate::support::{TestResult, continuing, input, text, topology, values};
 

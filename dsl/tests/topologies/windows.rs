@@ -1,7 +1,7 @@
 //! Tests behaviour of sliding windows and cogrouped streams that the conformance cases do not cover.
 use std::{collections::BTreeMap, error::Error};
 
-use millstream_dsl::{prelude::*, testing::Runner};
+use millstream_dsl::{internal::testing::Runner, prelude::*};
 
 use crate::support::{TestResult, input, text};
 

@@ -3,9 +3,9 @@
 use std::{cell::RefCell, error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
-    engine::{Around, ProcessResult, TaskContext, WrappedPunctuation, WrappedRecord},
+    engine::{Around, ProcessResult, WrappedPunctuation, WrappedRecord},
+    internal::{TaskContext, testing::Runner},
     prelude::*,
-    testing::Runner,
 };
 
 use crate::support::{TestResult, continuing, input, values};

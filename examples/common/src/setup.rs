@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum, builder::RangedU64ValueParser};
 use millstream::cluster::Cluster;
 use millstream::cluster::memory::MemoryCluster;
 use millstream::config::StreamsConfig;
-use millstream::dsl::topology::manifest::{self, Manifest};
+use millstream::internal::dsl::manifest::{self, Manifest};
 use millstream::prelude::*;
 use millstream::{ErrorKind, UncaughtAction};
 

@@ -3,7 +3,8 @@ use std::rc::Rc;
 
 use millstream_dsl::{driver::TopologyTestDriver, topology::Topology};
 use millstream_state::{
-    KeyValueStore, SessionRow, SessionStore, StateError, StoreKind, TaskState, VersionedRow, WindowRow, WindowStore,
+    StateError, StoreKind,
+    internal::{KeyValueStore, SessionRow, SessionStore, TaskState, VersionedRow, WindowRow, WindowStore},
 };
 use serde_json::{Map, Value as Json, json};
 
@@ -58,7 +59,7 @@ struct Formatter<'a> {
 }
 
 impl Formatter<'_> {
-    fn key_value(&self, rows: impl Iterator<Item = millstream_state::Result<millstream_state::Row>>) -> Rows {
+    fn key_value(&self, rows: impl Iterator<Item = millstream_state::Result<millstream_state::internal::Row>>) -> Rows {
         rows.map(|r| {
             let r = r.map_err(store_error)?;
             let cells = vec![

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Instant;
 
-use millstream::dsl::engine::mutants;
+use millstream::internal::dsl::mutants;
 
 /// A function that simulates the given seed. It returns a description of the violation, or `None` if the run passed.
 pub(super) type RunSeed<'a> = &'a dyn Fn(u64) -> Option<String>;

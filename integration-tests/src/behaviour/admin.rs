@@ -1,9 +1,12 @@
 //! Tests the administration of topics and groups.
 use std::{slice, sync::Arc};
 
-use millstream::cluster::{
-    Cluster, GroupKind, HeartbeatRequest, TaskId,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, SyncGroup},
+use millstream::{
+    cluster::{Cluster, GroupKind, TaskId},
+    internal::cluster::{
+        HeartbeatRequest,
+        classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, SyncGroup},
+    },
 };
 
 use super::{

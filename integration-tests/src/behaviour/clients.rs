@@ -8,12 +8,12 @@ use std::{
 };
 
 use millstream::{
-    cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupClient, GroupRequest,
-        GroupResponse, Isolation, Producer, ProducerConfig, ProducerRecord, RecordBatch, Result, Sent, StartOffset,
-        Step, TopicInfo, TopicPartition, Waker,
-    },
+    cluster::{Admin, Cluster, ClusterError, ErrorClass, Isolation, Result, StartOffset, TopicInfo, TopicPartition},
     dsl::engine::RawHeaders,
+    internal::cluster::{
+        Consumer, ConsumerConfig, Fetched, GroupClient, GroupRequest, GroupResponse, Producer, ProducerConfig,
+        ProducerRecord, RecordBatch, Sent, Step, Waker,
+    },
 };
 
 /// The timeout of every wait. It is long enough for a loaded machine, and a passing scenario never reaches it.

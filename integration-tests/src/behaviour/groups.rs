@@ -1,7 +1,7 @@
 //! Tests joining a streams group (KIP-1071): task assignment, internal topics, and the statuses in heartbeat responses.
-use millstream::cluster::{
-    Cluster, ClusterError, CopartitionGroup, ErrorClass, HeartbeatResponse, OffsetToCommit, SubtopologyDescription,
-    TaskId, TopicInfo, TopicPartition, TopologyDescription,
+use millstream::{
+    cluster::{Cluster, ClusterError, ErrorClass, OffsetToCommit, TaskId, TopicInfo, TopicPartition},
+    internal::cluster::{CopartitionGroup, HeartbeatResponse, SubtopologyDescription, TopologyDescription},
 };
 
 use super::{

@@ -3,9 +3,9 @@
 //! A client that reported nothing here would silently disable the runtime check that depends on the method.
 use std::{sync::Arc, time::Instant};
 
-use millstream::cluster::{
-    Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, Isolation, ProducerRecord,
-    ReadFailures, RecordPrint, Result, StartOffset, TopicInfo, TopicPartition,
+use millstream::{
+    cluster::{Cluster, ClusterError, ErrorClass, Isolation, Result, StartOffset, TopicInfo, TopicPartition},
+    internal::cluster::{Consumer, ConsumerConfig, Fetched, GroupIdentity, ProducerRecord, ReadFailures, RecordPrint},
 };
 
 use super::{

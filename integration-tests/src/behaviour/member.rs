@@ -5,9 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream::cluster::{
-    Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse,
-    MemberDescription, Result, SubtopologyDescription, TaskId, TaskLists, TopologyDescription,
+use millstream::{
+    cluster::{Cluster, ErrorClass, Result, TaskId},
+    internal::cluster::{
+        GroupClient, GroupIdentity, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse,
+        MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription,
+    },
 };
 
 use super::{

@@ -1,9 +1,9 @@
 //! Offset commits: fencing, visibility and transactions.
 use std::sync::Arc;
 
-use millstream::cluster::{
-    Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, Producer, Result,
-    TopicPartition,
+use millstream::{
+    cluster::{Cluster, ErrorClass, OffsetToCommit, Result, TopicPartition},
+    internal::cluster::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, Producer},
 };
 
 use super::{

@@ -2,7 +2,10 @@
 //! whose session expires loses its tasks.
 use std::time::{Duration, Instant};
 
-use millstream::cluster::{Cluster, ClusterError, ErrorClass, TopologyDescription};
+use millstream::{
+    cluster::{Cluster, ClusterError, ErrorClass},
+    internal::cluster::TopologyDescription,
+};
 
 use super::{
     Outcome, TestNames,

@@ -4,9 +4,9 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use millstream::cluster::{
-    Cluster, Consumer, ErrorClass, Fetched, Headers, Isolation, ProducerRecord, StartOffset, TopicHandle,
-    TopicPartition,
+use millstream::{
+    cluster::{Cluster, ErrorClass, Headers, Isolation, StartOffset, TopicPartition},
+    internal::cluster::{Consumer, Fetched, ProducerRecord, TopicHandle},
 };
 
 use super::{

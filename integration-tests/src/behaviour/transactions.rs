@@ -1,7 +1,10 @@
 //! Transaction visibility and producer fencing.
 use std::time::Duration;
 
-use millstream::cluster::{Cluster, ErrorClass, GroupIdentity, Isolation, Producer, Result, StartOffset};
+use millstream::{
+    cluster::{Cluster, ErrorClass, Isolation, Result, StartOffset},
+    internal::cluster::{GroupIdentity, Producer},
+};
 
 use super::{
     Outcome, TestNames,

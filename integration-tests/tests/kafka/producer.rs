@@ -7,10 +7,8 @@ use std::{
 
 use millstream::{
     Client,
-    cluster::{
-        Cluster, ErrorClass, GroupIdentity, Headers, Producer, ProducerConfig, ProducerRecord, Result, Sent, Step,
-        kafka::KafkaCluster,
-    },
+    cluster::{Cluster, ErrorClass, Headers, Result, kafka::KafkaCluster},
+    internal::cluster::{GroupIdentity, Producer, ProducerConfig, ProducerRecord, Sent, Step},
 };
 use millstream_integration_tests::kafka::{KafkaServer, Observer, ServerConfig, kafka_libs};
 

@@ -6,10 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream::cluster::{
-    Admin, ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, Isolation,
-    OffsetToCommit, Result, TopicInfo, TopicPartition,
-    wire::{WireClient, WireConfig},
+use millstream::{
+    cluster::{Admin, ClusterError, ErrorClass, Isolation, OffsetToCommit, Result, TopicInfo, TopicPartition},
+    internal::{
+        cluster::{GroupClient, GroupIdentity, GroupRequest, GroupResponse},
+        kafka::{WireClient, WireConfig},
+    },
 };
 use millstream_integration_tests::kafka::{
     CertKind::{Expired, Foreign, OtherHost, SelfSigned},

@@ -12,7 +12,7 @@ use std::{
 use clap::Parser;
 use millstream::{
     Client,
-    cluster::{Producer, ProducerRecord, Sent, Step, TopicHandle, Waker},
+    internal::cluster::{Producer, ProducerRecord, Sent, Step, TopicHandle, Waker},
     prelude::*,
 };
 use millstream_cli::{Arguments, Exit, Failure, Terminal};

@@ -260,7 +260,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
         self.decode_value(plan, payload, true)
     }
     fn json(&self, value: &T) -> Option<String> {
-        serde_json::to_string(&millstream::dsl::serde::sorted(value)).ok()
+        serde_json::to_string(&millstream::internal::dsl::sorted(value)).ok()
     }
     fn typed(&self, text: &str) -> Result<T, SerdeError> {
         json().parse_text(text)

@@ -15,7 +15,7 @@ pub struct Plan {
     pub(super) steps: Vec<Step>,
     pub(super) root: StepId,
 }
-millstream::dsl::opaque_debug!(Plan);
+millstream::internal::dsl::opaque_debug!(Plan);
 
 pub(super) enum Step {
     /// Copies a value of this type in the writer's schema, because both schemas encode it in the same way.

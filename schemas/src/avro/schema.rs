@@ -19,7 +19,7 @@ pub struct Types {
     /// The types that the most recently added schema uses, but that an earlier schema defines.
     pub(super) referenced_types: Vec<Id>,
 }
-millstream::dsl::opaque_debug!(Types);
+millstream::internal::dsl::opaque_debug!(Types);
 
 pub struct Node {
     pub(super) kind: Kind,
@@ -29,7 +29,7 @@ pub struct Node {
     /// The JSON attributes, without nested types.
     pub(super) attributes: Value,
 }
-millstream::dsl::opaque_debug!(Node);
+millstream::internal::dsl::opaque_debug!(Node);
 
 pub(super) enum Kind {
     Null,

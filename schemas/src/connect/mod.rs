@@ -13,7 +13,10 @@ mod written;
 
 use std::marker::PhantomData;
 
-use millstream::dsl::serde::{Serde, SerdeContext, SerdeError, json, sorted};
+use millstream::{
+    dsl::serde::{Serde, SerdeContext, SerdeError, json},
+    internal::dsl::sorted,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::registry::RegistryError;
@@ -33,7 +36,7 @@ pub struct ConnectJson<T> {
     envelope: Option<Envelope>,
     marker: PhantomData<fn(T) -> T>,
 }
-millstream::dsl::opaque_debug!(ConnectJson<T>);
+millstream::internal::dsl::opaque_debug!(ConnectJson<T>);
 
 /// Creates a serde for the records of Kafka Connect's `JsonConverter`, keys and values.
 ///

@@ -96,7 +96,7 @@ pub struct DebeziumTable<K, R> {
     avro: Option<SharedSerde<Payload>>,
     repartitions: bool,
 }
-millstream::dsl::opaque_debug!(DebeziumTable<K, R> { topic, name });
+millstream::internal::dsl::opaque_debug!(DebeziumTable<K, R> { topic, name });
 
 impl<K, R> DebeziumTable<K, R>
 where

@@ -26,7 +26,7 @@ pub struct DebeziumUpdate<R> {
     /// The bytes of the record, if [`RepartitionSerde`] has read it and they were not null.
     bytes: Option<Arc<[u8]>>,
 }
-millstream::dsl::opaque_debug!(DebeziumUpdate<R>);
+millstream::internal::dsl::opaque_debug!(DebeziumUpdate<R>);
 
 impl<R> DebeziumUpdate<R> {
     const TOMBSTONE: Self = Self {

@@ -27,7 +27,7 @@ pub struct ProtobufEnum<E> {
     /// Caches the variant index for a record's schema ID and message indexes. Entry 0 is for stores, and 1 for topics.
     variant_cache: [RwLock<HashMap<Vec<u8>, usize>>; 2],
 }
-millstream::dsl::opaque_debug!(ProtobufEnum<E>);
+millstream::internal::dsl::opaque_debug!(ProtobufEnum<E>);
 
 impl<E> Default for ProtobufEnum<E> {
     fn default() -> Self {

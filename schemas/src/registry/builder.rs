@@ -30,7 +30,7 @@ pub struct RegistryBuilder {
     retry_timeout: Duration,
     timeout: Duration,
 }
-millstream::dsl::opaque_debug!(RegistryBuilder);
+millstream::internal::dsl::opaque_debug!(RegistryBuilder);
 
 impl RegistryBuilder {
     pub(super) fn new(addresses: &str) -> Self {
@@ -145,7 +145,8 @@ impl RegistryBuilder {
     }
 
     fn tls(&self) -> Result<TlsConfig> {
-        let provider = millstream::crypto_provider().map_err(|error| RegistryError::Setting(error.to_string()))?;
+        let provider =
+            millstream::internal::crypto_provider().map_err(|error| RegistryError::Setting(error.to_string()))?;
         let roots = match &self.ca_pem {
             Some(pem) => certificates("the CA certificates of the schema registry", pem)?,
             None => {

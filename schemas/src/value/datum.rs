@@ -43,7 +43,7 @@ pub(crate) struct Variant {
 impl Datum {
     pub(crate) fn capture<T: Serialize>(value: &T, human_readable: bool) -> Result<Self> {
         // Sort map entries, because equal keys must have equal bytes.
-        millstream::dsl::serde::sorted(value).serialize(Capture { human_readable })
+        millstream::internal::dsl::sorted(value).serialize(Capture { human_readable })
     }
 
     /// Returns the content of `Bytes`, or of a sequence of integers from 0 to 255, which is how `Vec<u8>` serializes.

@@ -111,6 +111,6 @@ fn the_options_of_the_source_combine_with_those_of_the_table() -> Result<(), Box
     let builder = StreamsBuilder::exact();
     let repartitioned = table().consumed(Consumed::repartition).keep_unchanged_columns();
     assert_eq!(times(&builder, repartitioned, &snapshot_row(TODAY))?.0, [TODAY]);
-    assert_eq!(builder.build()?.placed_inputs().count(), 0);
+    assert_eq!(builder.build()?.plan().placed_inputs().count(), 0);
     Ok(())
 }

@@ -249,7 +249,7 @@ fn an_exact_table_accepts_any_partition_and_a_ttl_but_no_truncation() -> Outcome
     let rows = DebeziumTable::<i64, Key>::named("rows", "t", I64Serde).materialized(|store| store.ttl(hours(1)));
     let _ = rows.keep_unchanged_columns().repartition().build(&builder);
     let topology = builder.build()?;
-    assert_eq!(topology.placed_inputs().count(), 0);
+    assert_eq!(topology.plan().placed_inputs().count(), 0);
     let driver = TopologyTestDriver::new(&topology)?;
     let pipe = |value: Option<&str>| {
         driver.pipe_bytes("t", Some(br#"{"id":1}"#), value.map(str::as_bytes), 1, &Headers::new())

@@ -46,7 +46,7 @@ fn tls_registry_is_trusted_if_its_ca_is_configured() {
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let pem = certified.cert.pem();
     let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(millstream::crypto_provider().unwrap())
+    let config = ServerConfig::builder_with_provider(millstream::internal::crypto_provider().unwrap())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -12,10 +12,13 @@ use super::{
 use crate::{
     client::{POLL_INTERVAL, TIMEOUT, unknown_topic_error, writer::open_topic},
     cluster::{
-        Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
-        ProducerRecord, RecordPrint, Result as Polled, Sent, StartOffset, Step, TopicHandle, TopicPartition,
+        Cluster, ErrorClass, Headers, Isolation, Result as Polled, StartOffset, TopicPartition,
+        internal::{
+            Consumer, ConsumerConfig, Fetched, Producer, ProducerConfig, ProducerRecord, RecordPrint, Sent, Step,
+            TopicHandle,
+        },
     },
-    dsl::operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
+    dsl::internal::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
     error::{Error, ErrorKind, Result},
     runtime::io::wake::Park,
 };

@@ -5,7 +5,7 @@ use std::sync::{
 };
 
 use super::pending::Pending;
-use crate::{client::TIMEOUT, cluster::Admin, dsl::operators::request_headers::METADATA_MAX_AGE};
+use crate::{client::TIMEOUT, cluster::Admin, dsl::internal::request_headers::METADATA_MAX_AGE};
 
 /// If this many consecutive responses report fewer partitions, the topic was recreated and the lower count is accepted.
 const CONFIRMATIONS: u32 = 5;

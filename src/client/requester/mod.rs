@@ -19,7 +19,7 @@ use super::{decode, writer::encode};
 use crate::{
     cluster::{Cluster, Headers},
     dsl::{
-        operators::request_headers::{DEADLINE, REPLY_TOPIC, REQUEST_ID},
+        internal::request_headers::{DEADLINE, REPLY_TOPIC, REQUEST_ID},
         serde::{SerdeContext, SharedSerde},
     },
     error::{Error, Result},
@@ -164,7 +164,7 @@ pub struct Request<K, V, R> {
     message: Result<Message>,
     id: Option<Vec<u8>>,
 }
-millstream_dsl::opaque_debug!(Request<K, V, R>);
+millstream_dsl::internal::opaque_debug!(Request<K, V, R>);
 
 impl<K, V, R> Request<K, V, R> {
     /// Sets an idempotency ID of 1 to 256 bytes. Any process can then repeat the request with the same key and ID: it

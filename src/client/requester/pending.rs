@@ -13,7 +13,10 @@ use tokio::sync::oneshot;
 
 use super::{RequestError, metadata::PartitionCount};
 use crate::{
-    cluster::{Headers, RecordPrint, Waker},
+    cluster::{
+        Headers,
+        internal::{RecordPrint, Waker},
+    },
     runtime::io::wake::ThreadWaker,
 };
 

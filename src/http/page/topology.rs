@@ -28,7 +28,7 @@ pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoRespons
     let internal = sources.filter(|topic| matches!(topic, TopicRef::Internal(_)));
     let body = json!({
         "subtopologies": description["subtopologies"],
-        "global_joins": topology.global_joins(),
+        "global_joins": topology.plan().global_joins(),
         "stores": stores.collect::<Value>(),
         "repartition_topics": internal.map(|topic| topic.name().to_string()).collect::<Value>(),
     });

@@ -18,9 +18,9 @@ use futures::{
 };
 
 use crate::{
-    cluster::Waker,
+    cluster::internal::Waker,
     connect::{Batch, ConnectError, Limit, Source},
-    dsl::engine::calls::Spawn,
+    dsl::internal::calls::Spawn,
 };
 
 /// The timeout of each adapter call. A call that takes longer has probably lost its connection.

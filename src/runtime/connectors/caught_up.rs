@@ -7,7 +7,10 @@ use super::{
     sink_offset::{SinkOffset, topic_id},
 };
 use crate::{
-    cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, TopicPartition},
+    cluster::{
+        Admin, Cluster, Isolation, TopicPartition,
+        internal::{GroupClient, GroupRequest, GroupResponse},
+    },
     connect::status::{Role, StatusKey, Statuses},
     error::Result,
     runtime::{

@@ -8,9 +8,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::{position::Position, runner::Context};
 use crate::{
-    cluster::{Fetched, StartOffset, TopicPartition},
+    cluster::{StartOffset, TopicPartition, internal::Fetched},
     connect::status::{Role, SlowestSplit, StatusKey},
-    dsl::topology::HistoryPlan,
+    dsl::internal::HistoryPlan,
     error::Result,
     log_throttle,
     runtime::{

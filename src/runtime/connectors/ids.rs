@@ -9,7 +9,7 @@ use std::{collections::VecDeque, time::Duration};
 use rustc_hash::FxHashMap;
 use sha2::{Digest, Sha256};
 
-use crate::{clock::Now, dsl::engine::mutants::is_injected};
+use crate::{clock::Now, dsl::internal::mutants::is_injected};
 
 const VERSION: u8 = 1;
 /// How long inherited IDs are kept. A previous reader may still hold unacknowledged messages for this long, because its

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::runner::{Context, PendingRequest, take_response};
 use crate::{
-    cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, TopicPartition},
+    cluster::{
+        self, ErrorClass, Isolation, TopicPartition,
+        internal::{GroupRequest, GroupResponse},
+    },
     error::Result,
     runtime::REQUEST_TIMEOUT,
     task::order::processed_below,

@@ -7,7 +7,10 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    cluster::{ErrorClass, Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle},
+    cluster::{
+        ErrorClass,
+        internal::{Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle},
+    },
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::io::{

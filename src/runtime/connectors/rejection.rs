@@ -7,7 +7,10 @@ use super::{
     runner::{Context, StepArgs},
 };
 use crate::{
-    cluster::{Headers, Producer, ProducerConfig, Step, TopicPartition},
+    cluster::{
+        Headers, TopicPartition,
+        internal::{Producer, ProducerConfig, Step},
+    },
     connect::{ConnectError, SinkRecord},
     dsl::engine::{ErrorContext, ProcessError, ProcessErrorKind, Response},
     error::{Error, ErrorKind},

@@ -15,8 +15,8 @@ use super::{event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker
 use crate::{
     clock::Now,
     cluster::{
-        self, Admin, Consumer, ConsumerConfig, ErrorClass, GroupClient, GroupRequest, GroupResponse, Isolation,
-        Producer, RequestId, TaskId, Waker,
+        self, Admin, ErrorClass, Isolation, TaskId,
+        internal::{Consumer, ConsumerConfig, GroupClient, GroupRequest, GroupResponse, Producer, RequestId, Waker},
     },
     error::{Error, ErrorKind, Result},
     log_throttle,

@@ -13,13 +13,10 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Admin, Isolation, Waker},
+    cluster::{Admin, Isolation, internal::Waker},
     config::StreamsConfig,
     connect::{ConnectError, ConnectErrorKind, SinkOptions, SourceOptions},
-    dsl::{
-        engine::{TopicRef, calls::Spawn},
-        topology::Topology,
-    },
+    dsl::{engine::TopicRef, internal::calls::Spawn, topology::Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
@@ -105,7 +102,7 @@ impl ConnectorSetup {
                 let message = format!("the sink {} may open no connection", endpoint.name);
                 return Err(invalid(message, "set max_connections to at least 1"));
             }
-            if options.adapter.keeps_last_value() && topology.is_rekeyed_output(&endpoint.topic) {
+            if options.adapter.keeps_last_value() && topology.plan().is_rekeyed_output(&endpoint.topic) {
                 tracing::warn!(sink = endpoint.name, topic = endpoint.topic, "{REKEYED_WARNING}");
             }
             let group = format!("{id}-sink-{}", endpoint.name);

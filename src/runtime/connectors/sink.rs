@@ -18,14 +18,14 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{
-        ErrorClass, Fetched, GroupIdentity, GroupRequest, GroupResponse, Isolation, OffsetToCommit, StartOffset,
-        TopicPartition,
+        ErrorClass, Isolation, OffsetToCommit, StartOffset, TopicPartition,
+        internal::{Fetched, GroupIdentity, GroupRequest, GroupResponse},
     },
     connect::{
         ConnectErrorKind, SinkPartition, SinkRecord,
         status::{Role, StatusEntry, StatusKey},
     },
-    dsl::engine::{RawRecord, mutants::is_injected},
+    dsl::{engine::RawRecord, internal::mutants::is_injected},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     log_throttle,

@@ -27,7 +27,7 @@ use crate::{
         Limit, Recovery,
         status::{Activity, Role, StatusEntry, StatusKey},
     },
-    dsl::engine::mutants::is_injected,
+    dsl::internal::mutants::is_injected,
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     runtime::{

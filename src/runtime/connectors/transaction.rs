@@ -14,7 +14,7 @@ use super::{
 use crate::{
     clock::{Now, before},
     connect::{Batch, Recovery, status::Status},
-    dsl::topology::HistoryPlan,
+    dsl::internal::HistoryPlan,
     error::{Error, ErrorKind},
     failpoint::fail_point,
     runtime::{

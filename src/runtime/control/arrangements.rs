@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    cluster::{
+    cluster::internal::{
         CopartitionGroup, SubtopologyDescription, TopologyDescription,
         derivation::{inputs, members},
     },
@@ -25,7 +25,9 @@ pub(crate) fn arrangements(
         let mut arranged = (**description).clone();
         for s in &mut arranged.subtopologies {
             let sources: Vec<&str> = inputs(s).collect();
-            let groups = topology.told_copartition_groups(application_id, &sources, turned);
+            let groups = topology
+                .plan()
+                .told_copartition_groups(application_id, &sources, turned);
             s.copartition_groups = groups.iter().map(|names| group(s, names)).collect();
         }
         Arc::new(arranged)
@@ -75,7 +77,11 @@ mod tests {
     use super::*;
     use crate::{
         CloseOptions, KafkaStreams,
-        cluster::{Cluster, GroupRequest, HeartbeatRequest, NoopWaker, TaskLists, memory::MemoryCluster},
+        cluster::{
+            Cluster,
+            internal::{GroupRequest, HeartbeatRequest, NoopWaker, TaskLists},
+            memory::MemoryCluster,
+        },
         config::StreamsConfig,
         dsl::prelude::*,
         runtime::shared::topology::describe,

@@ -24,10 +24,13 @@ use crate::{
     assignor::{Instructions, PayloadError, Subscription},
     clock::Now,
     cluster::{
-        ClusterError, ErrorClass, TaskId, TaskLists, TopicPartition, Waker,
-        classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
-        codes::{FENCED_INSTANCE_ID, INVALID_SESSION_TIMEOUT},
-        derivation::all_inputs,
+        ClusterError, ErrorClass, TaskId, TopicPartition,
+        internal::{
+            TaskLists, Waker,
+            classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
+            codes::{FENCED_INSTANCE_ID, INVALID_SESSION_TIMEOUT},
+            derivation::all_inputs,
+        },
     },
     config::KAFKA_SESSION_TIMEOUT,
     hosting::assignment::{Heartbeats, MemberStatus},

@@ -15,7 +15,8 @@ use sha2::{Digest, Sha256};
 use crate::{
     assignor::{Instructions, Subscription},
     cluster::{
-        ClusterError, ErrorClass, TaskId, TopicPartition, classic::JoinedMember, codes::STREAMS_INVALID_TOPOLOGY,
+        ClusterError, ErrorClass, TaskId, TopicPartition,
+        internal::{classic::JoinedMember, codes::STREAMS_INVALID_TOPOLOGY},
     },
     dsl::{engine::TopicRef, topology::Topology},
     error::{Error, ErrorKind},

@@ -1,7 +1,7 @@
 //! Explains why a streams group has rejected a member.
 
 use crate::{
-    cluster::{ClusterError, codes::INVALID_REQUEST},
+    cluster::{ClusterError, internal::codes::INVALID_REQUEST},
     error::{Error, ErrorKind},
 };
 

@@ -20,11 +20,13 @@ use crate::{
     assignor::{Instructions, PayloadError, Settings, TaskFacts, plan},
     clock::Now,
     cluster::{
-        Admin, ClusterError, ErrorClass, GroupAdmin, Isolation, TaskId, TopicInfo, TopicPartition, TopologyDescription,
-        Waker,
-        classic::JoinedMember,
-        derivation::{all_inputs, inputs},
-        layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
+        Admin, ClusterError, ErrorClass, GroupAdmin, Isolation, TaskId, TopicInfo, TopicPartition,
+        internal::{
+            TopologyDescription, Waker,
+            classic::JoinedMember,
+            derivation::{all_inputs, inputs},
+            layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
+        },
     },
     error::Error,
     runtime::{
@@ -247,7 +249,7 @@ impl GroupLeader {
             .groups
             .members(&self.blueprint.config.application_id, REQUEST_TIMEOUT)
         {
-            Err(error) if error.code == crate::cluster::codes::UNSUPPORTED_VERSION => return Ok(None),
+            Err(error) if error.code == crate::cluster::internal::codes::UNSUPPORTED_VERSION => return Ok(None),
             found => found?,
         };
         let members = found.map(|found| found.members).unwrap_or_default();

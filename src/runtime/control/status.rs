@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    cluster::{ClusterError, ErrorClass, codes::UNKNOWN_SERVER_ERROR},
+    cluster::{ClusterError, ErrorClass, internal::codes::UNKNOWN_SERVER_ERROR},
     config::StreamsConfig,
     error::{Error, ErrorKind},
     log_throttle,

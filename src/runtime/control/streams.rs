@@ -16,8 +16,11 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{
-        ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatResponse, MemberDescription,
-        RequestId, TopologyDescription, Waker, codes::UNKNOWN_SERVER_ERROR,
+        ClusterError, ErrorClass,
+        internal::{
+            GroupClient, GroupRequest, GroupResponse, HeartbeatResponse, MemberDescription, RequestId,
+            TopologyDescription, Waker, codes::UNKNOWN_SERVER_ERROR,
+        },
     },
     error::Error,
     hosting::assignment::{Heartbeats, MemberStatus},

@@ -7,7 +7,10 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    cluster::{self, ErrorClass, GroupAdmin, GroupClient, GroupKind, GroupRequest, HeartbeatRequest},
+    cluster::{
+        self, ErrorClass, GroupAdmin, GroupKind,
+        internal::{GroupClient, GroupRequest, HeartbeatRequest},
+    },
     error::{Error, ErrorKind, Result},
     runtime::shared::{blueprint::Blueprint, ids::member_prefix, state_machine::StateMachine, stop_flags::StopFlags},
 };

@@ -15,7 +15,10 @@ use std::{
 
 use crate::{
     clock::Now,
-    cluster::{Cluster, ConsumerConfig, ProducerConfig, Waker},
+    cluster::{
+        Cluster,
+        internal::{ConsumerConfig, ProducerConfig, Waker},
+    },
     config::StreamsConfig,
     dsl::topology::Topology,
     error::{Error, ErrorKind, Result},

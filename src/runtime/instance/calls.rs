@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{runtime::Handle, time::Instant};
 
-use crate::dsl::engine::calls::{BoxFuture, CallRuntime, Spawn};
+use crate::dsl::internal::calls::{BoxFuture, CallRuntime, Spawn};
 
 struct Tokio {
     handle: Handle,

@@ -19,7 +19,7 @@ pub(in crate::runtime) fn guard(kill: impl Fn() + Send + Sync + 'static) -> Arc<
     HOOK.call_once(|| {
         // Exit hooks and static destructors run in reverse order. RocksDB must register its own first, so that they run
         // after our threads have stopped.
-        crate::state::initialize_rocksdb();
+        crate::state::internal::initialize_rocksdb();
         shutdown_hooks::add_shutdown_hook(stop_all);
     });
     let kill: Arc<Kill> = Arc::new(kill);

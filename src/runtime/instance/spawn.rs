@@ -12,8 +12,8 @@ use std::{
 use super::assembly::{Assembly, ServiceWakers, StreamRunner, stream_threads};
 use crate::{
     clock::{Clock, Now},
-    cluster::Waker,
-    dsl::engine::repeats::Repeats,
+    cluster::internal::Waker,
+    dsl::internal::repeats::Repeats,
     error::{Error, ErrorKind, Result},
     log_throttle,
     metrics::{summary::Summary, waits::WaitLog},

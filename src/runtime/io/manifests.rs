@@ -14,9 +14,12 @@ use super::{
     wake::ThreadWaker,
 };
 use crate::{
-    cluster::{self, Admin, Cluster, ErrorClass, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, Step},
+    cluster::{
+        self, Admin, Cluster, ErrorClass, Isolation,
+        internal::{Producer, ProducerConfig, ProducerRecord, Sent, Step},
+    },
     config::StreamsConfig,
-    dsl::topology::manifest::{self, Manifest, Unreadable},
+    dsl::internal::manifest::{self, Manifest, Unreadable},
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,

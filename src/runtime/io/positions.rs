@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     cluster::{Admin, Cluster, Isolation, TopicPartition},
-    dsl::topology::HistoryPlan,
+    dsl::internal::HistoryPlan,
     runtime::REQUEST_TIMEOUT,
 };
 

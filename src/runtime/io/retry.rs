@@ -6,7 +6,7 @@ pub(in crate::runtime) use crate::runtime::is_transient;
 use crate::{
     cluster::{
         ClusterError, ErrorClass,
-        codes::{CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED},
+        internal::codes::{CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED},
     },
     error::{Error, ErrorKind},
     runtime::topics::rejects_settings,

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, OffsetToCommit, RecordBatch,
-        Throttling, TopicPartition, Waker,
+        Admin, Cluster, ClusterError, Isolation, OffsetToCommit, TopicPartition,
+        internal::{Consumer, ConsumerConfig, Fetched, RecordBatch, Throttling, Waker},
     },
     dsl::engine::RawRecord,
     error::{Error, ErrorKind},
@@ -46,7 +46,7 @@ pub struct ScanBatch {
     pub offset_count: u64,
     end: i64,
 }
-millstream_dsl::opaque_debug!(ScanBatch);
+millstream_dsl::internal::opaque_debug!(ScanBatch);
 
 impl ScanBatch {
     /// Fetches from an assigned partition, and advances the start of `range`. Returns `None` if nothing has arrived.
@@ -194,7 +194,7 @@ pub struct BlockingScan {
     /// The delays that do not count towards the timeout of a read. Default: none.
     pub throttling: Throttling,
 }
-millstream_dsl::opaque_debug!(BlockingScan);
+millstream_dsl::internal::opaque_debug!(BlockingScan);
 
 impl BlockingScan {
     /// Creates the consumer with `open`.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::cluster::Waker;
+use crate::cluster::internal::Waker;
 
 /// A `Waker` on which its owner can also block, for example in the middle of a `step` call.
 pub(crate) trait Park: Waker {

@@ -12,14 +12,16 @@ use super::{
 };
 use crate::{
     cluster::{
-        self, Admin, Cluster, ClusterError, ErrorClass, GroupIdentity, Isolation, OffsetToCommit, Producer,
-        ProducerConfig, ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
+        self, Admin, Cluster, ClusterError, ErrorClass, Isolation, OffsetToCommit,
+        internal::{
+            GroupIdentity, Producer, ProducerConfig, ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
+        },
     },
     config::StreamsConfig,
     dsl::{
-        engine::{RawRecord, mutants::is_injected},
+        engine::RawRecord,
+        internal::{HistoryPlan, mutants::is_injected},
         prelude::Headers,
-        topology::HistoryPlan,
     },
     error::{Error, ErrorKind},
 };

@@ -29,7 +29,7 @@ pub(super) struct Input {
 /// Returns the topics that need a horizon, each with its sub-topology: those of the lanes, and those from which results derive
 /// that another application can follow.
 pub(super) fn topics(topology: &Topology) -> Vec<(u32, TopicRef)> {
-    let (plan, outputs) = (topology.order_plan(), topology.output_plans());
+    let (plan, outputs) = (topology.plan().order_plan(), topology.plan().output_plans());
     let all =
         (topology.subtopologies().iter()).flat_map(|part| part.sources.iter().map(|topic| (part.id, topic.clone())));
     all.filter(|(id, topic)| plan.lane_of(topic).is_some() || outputs.values().any(|o| o.subtopologies.contains(id)))
@@ -43,7 +43,7 @@ pub(super) fn look_up(
     topics: &[(u32, TopicRef)],
     tasks: &BTreeSet<TaskId>,
 ) -> cluster::Result<Option<Layout>> {
-    let plan = topology.order_plan();
+    let plan = topology.plan().order_plan();
     let names = Vec::from_iter(topics.iter().map(|(_, topic)| topic.full_name(application_id)));
     let counts = BTreeMap::from_iter(admin.partition_counts(&names, REQUEST_TIMEOUT)?);
     let count = |topic: &TopicRef| counts.get(&topic.full_name(application_id)).copied().filter(|n| *n > 0);

@@ -37,7 +37,7 @@ impl MaxDelay {
     pub(super) fn new(topology: &Topology) -> Self {
         Self {
             settings: topology.event_time(),
-            topics: external_names(&topology.order_plan().sources).collect(),
+            topics: external_names(&topology.plan().order_plan().sources).collect(),
             timestamps: Timestamps::Unbounded,
             check_at: Duration::ZERO,
         }

@@ -34,11 +34,13 @@ use shared::{Horizons, Progress};
 use crate::{
     clock::{Now, before},
     cluster::{
-        self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker,
+        self, Admin, Isolation, OffsetToCommit, TaskId, TopicPartition,
+        internal::{GroupClient, GroupRequest, GroupResponse, Waker},
     },
     dsl::{
-        engine::{TopicRef, mutants::is_injected, repeats},
-        topology::{Topology, manifest::progress_topic},
+        engine::TopicRef,
+        internal::{manifest::progress_topic, mutants::is_injected, repeats},
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
@@ -126,7 +128,7 @@ impl HorizonTracker {
         shared: Arc<SharedHorizon>,
         waker: Arc<dyn Waker>,
     ) -> Result<Option<Self>> {
-        let (plan, topics) = (b.topology.order_plan(), layout::topics(&b.topology));
+        let (plan, topics) = (b.topology.plan().order_plan(), layout::topics(&b.topology));
         let is_dormant = plan.lanes.is_empty();
         if is_dormant && (topics.is_empty() || !b.config.exactly_once() || b.config.group.with_kafka_streams) {
             return Ok(None);
@@ -137,7 +139,8 @@ impl HorizonTracker {
             return Err(Error::new(ErrorKind::Configuration, message)
                 .advised("enable ordering after the last Kafka Streams instance has left"));
         }
-        b.state.set_awaits_history(b.topology.history_plan().cut_over.is_some());
+        b.state
+            .set_awaits_history(b.topology.plan().history_plan().cut_over.is_some());
         let reports = is_dormant || b.config.reports_progress(&b.topology);
         let progress = reports.then(|| ProgressExchange::new(b, client_id, &shared, &waker));
         if progress.is_none() {
@@ -436,7 +439,7 @@ impl HorizonTracker {
     }
 
     fn fetch_unordered_bounds(&self, admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, (i64, i64))>> {
-        let names = self.topology.order_plan().unordered_names(&self.application_id);
+        let names = self.topology.plan().order_plan().unordered_names(&self.application_id);
         if names.is_empty() {
             return Ok(Vec::new());
         }

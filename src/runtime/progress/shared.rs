@@ -11,8 +11,8 @@ use std::{
 use super::reports::Finished;
 use crate::{
     clock::Now,
-    cluster::{TaskId, TopicPartition, Waker},
-    dsl::engine::Stamp,
+    cluster::{TaskId, TopicPartition, internal::Waker},
+    dsl::internal::Stamp,
     error::Result,
     task::{
         Task,

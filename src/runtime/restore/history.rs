@@ -25,7 +25,7 @@ pub(in crate::runtime) fn history_partitions(
     (subtopology, partition): (&Subtopology, i32),
 ) -> Vec<TopicPartition> {
     let sources = subtopology.sources.iter().map(|topic| topic.full_name(application_id));
-    let topics = sources.filter_map(|source| topology.history_plan().topic_of(application_id, &source));
+    let topics = sources.filter_map(|source| topology.plan().history_plan().topic_of(application_id, &source));
     topics.map(|topic| TopicPartition::new(topic, partition)).collect()
 }
 
@@ -44,7 +44,7 @@ impl HistoryInputs {
         wall_ms: i64,
     ) -> Result<Self> {
         let (mut found, topology) = (Self::default(), parts.topology.clone());
-        let plan = topology.history_plan();
+        let plan = topology.plan().history_plan();
         for live in inputs.clone() {
             let topic = plan.topic_of(&parts.application_id, &live.partition.topic);
             if let Some((topic, cut_over)) = topic.zip(plan.cut_over) {
@@ -72,7 +72,7 @@ impl HistoryInputs {
     ) -> Result<()> {
         let first = self.bounds(parts, &live.partition)?;
         let (offset, metadata) = live.committed.clone().unwrap_or_default();
-        let is_in_journal = parts.topology.inherited_since(&live.partition.topic).is_some();
+        let is_in_journal = parts.topology.plan().inherited_since(&live.partition.topic).is_some();
         if is_in_journal || CommittedMetadata::decode(&metadata).partition_time >= cut_over {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use crate::{
     assignor::Position,
     cluster::TaskId,
     runtime::shared::topology::find_subtopology,
-    state::{StoreIndex, TaskDatabase},
+    state::internal::{StoreIndex, TaskDatabase},
 };
 
 /// The offsets of this process. The state updater writes them, and the control thread reads them for each join.

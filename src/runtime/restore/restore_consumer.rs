@@ -7,7 +7,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    cluster::{Consumer, ConsumerConfig, Isolation, Waker},
+    cluster::{
+        Isolation,
+        internal::{Consumer, ConsumerConfig, Waker},
+    },
     error,
     runtime::shared::blueprint::Blueprint,
 };
@@ -23,7 +26,7 @@ pub(in crate::runtime) fn restore_consumer(
     };
     let mut consumer = open("restore-consumer", Isolation::ReadCommitted)?;
     let stores = b.topology.subtopologies().iter().flat_map(|s| &s.stores);
-    let tables = stores.filter_map(|store| b.topology.source_table_topic(&store.spec.name));
+    let tables = stores.filter_map(|store| b.topology.plan().source_table_topic(&store.spec.name));
     let topics: BTreeSet<Arc<str>> = tables.cloned().collect();
     if !topics.is_empty() && b.config.isolation() != Isolation::ReadCommitted {
         consumer.route(topics, open("source-restore-consumer", b.config.isolation())?);

@@ -14,7 +14,7 @@ use crate::{
     error::Result,
     restore::{Changelog, Replay},
     runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::preparations::incomplete_source_error},
-    state::{StoreIndex, TaskDatabase},
+    state::internal::{StoreIndex, TaskDatabase},
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
 
@@ -85,7 +85,7 @@ impl UpdaterParts {
         let partition_of = |topic: Arc<str>| TopicPartition::new(topic, task.partition);
         let mut tables = Vec::new();
         for (index, store) in (0..).map(StoreIndex).zip(&subtopology.stores) {
-            let topic = self.topology.source_table_topic(&store.spec.name);
+            let topic = self.topology.plan().source_table_topic(&store.spec.name);
             let Some(topic) = topic.filter(|_| is_restored(store)) else {
                 continue;
             };

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{cluster::TopicPartition, restore::Changelog, state::StoreIndex};
+use crate::{cluster::TopicPartition, restore::Changelog, state::internal::StoreIndex};
 
 /// The maximum number of pending targets that a lagging replica keeps.
 const MAX_TARGETS: usize = 32;

@@ -19,14 +19,14 @@ use crate::{
     clock::Now,
     cluster::{Isolation, TaskId, TopicPartition},
     dsl::{
-        engine::repeats,
+        internal::repeats,
         topology::{Subtopology, Topology},
     },
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{Progress, Purpose, RestoringTask},
     runtime::{Next, shared::topology::find_subtopology},
-    state::{StateError, TaskDatabase},
+    state::{StateError, internal::TaskDatabase},
     task::task_name,
 };
 

@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use crate::{
     clock::Now,
     cluster::{
-        ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId,
-        TopicPartition, Waker,
+        ClusterError, ErrorClass, OffsetToCommit, TaskId, TopicPartition,
+        internal::{GroupClient, GroupRequest, GroupResponse, RequestId, Waker},
     },
     dsl::topology::Topology,
     log_throttle,
@@ -113,7 +113,7 @@ impl StandbyOffsets {
             );
         }
         let stores = subtopology.flat_map(|s| &s.stores);
-        let topics = stores.filter_map(|store| topology.source_table_topic(&store.spec.name));
+        let topics = stores.filter_map(|store| topology.plan().source_table_topic(&store.spec.name));
         topics.cloned().map(partition).collect()
     }
 }

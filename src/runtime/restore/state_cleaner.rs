@@ -66,7 +66,7 @@ impl StateCleaner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::MemoryDisk;
+    use crate::state::internal::MemoryDisk;
 
     #[test]
     fn unassigned_state_is_deleted_after_the_delay() {

@@ -8,11 +8,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::updater::{UpdaterParts, restore_error};
 use crate::{
     cluster::Admin,
-    dsl::engine::repeats,
+    dsl::internal::repeats,
     error::Result,
     restore::{Changelog, DELETIONS_KEPT_MS, is_too_old},
     runtime::REQUEST_TIMEOUT,
-    state::TaskDatabase,
+    state::internal::TaskDatabase,
 };
 
 const SETTING: &str = "delete.retention.ms";

@@ -11,9 +11,12 @@ use super::{
     stop_flags::{StopFlags, UncaughtAction},
 };
 use crate::{
-    cluster::{Cluster, Consumer, ConsumerConfig, TopologyDescription, Waker},
+    cluster::{
+        Cluster,
+        internal::{Consumer, ConsumerConfig, TopologyDescription, Waker},
+    },
     config::StreamsConfig,
-    dsl::{engine::calls::CallRuntime, topology::Topology},
+    dsl::{internal::calls::CallRuntime, topology::Topology},
     error::{Error, Result},
     hosting::{owners::PartitionOwners, views::Views},
     metrics::counters::Metrics,
@@ -80,6 +83,7 @@ impl Blueprint {
     pub(in crate::runtime) fn with_dead_letter_topics(&self, output: Output) -> Output {
         let of_sources = self
             .topology
+            .plan()
             .dead_letter_topics()
             .into_iter()
             .map(|(topic, _)| Some(topic));

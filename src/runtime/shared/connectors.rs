@@ -8,7 +8,7 @@ use std::sync::{
 use crate::{
     connect::{SinkOptions, SourceOptions},
     dsl::{
-        engine::{calls::Spawn, mutants::is_injected},
+        internal::{calls::Spawn, mutants::is_injected},
         topology::Topology,
     },
     task::Task,

@@ -11,7 +11,10 @@ use std::{
 };
 
 use crate::{
-    cluster::{GroupIdentity, TaskId, TaskLists, TopicPartition, Waker},
+    cluster::{
+        TaskId, TopicPartition,
+        internal::{GroupIdentity, TaskLists, Waker},
+    },
     error::Error,
     membership::MemberConfig,
 };

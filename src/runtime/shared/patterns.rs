@@ -5,11 +5,8 @@ use std::collections::BTreeSet;
 use regex_lite::Regex;
 
 use crate::{
-    cluster::{SubtopologyDescription, TopologyDescription},
-    dsl::{
-        engine::{SourceIndex, TopicRef},
-        topology::Topology,
-    },
+    cluster::internal::{SubtopologyDescription, TopologyDescription},
+    dsl::{engine::TopicRef, internal::SourceIndex, topology::Topology},
     error::{Error, ErrorKind, Result},
 };
 
@@ -39,7 +36,7 @@ impl Patterns {
     pub(crate) fn new(topology: &Topology, application_id: &str) -> Result<Self> {
         let mut patterns = Vec::new();
         let mut excluded_topics: BTreeSet<String> = KAFKA_INTERNAL_TOPICS.map(str::to_owned).into();
-        excluded_topics.insert(crate::dsl::topology::manifest::topic(application_id));
+        excluded_topics.insert(crate::dsl::internal::manifest::topic(application_id));
         let global = topology.global_stores().iter();
         excluded_topics.extend(global.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
         for subtopology in topology.subtopologies() {

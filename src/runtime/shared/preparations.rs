@@ -4,7 +4,7 @@ use crate::{
     cluster::TopicPartition,
     dsl::{
         engine::ProcessError,
-        topology::manifest::{Change, Manifest, Risk, Verdict, compare},
+        internal::manifest::{Change, Manifest, Risk, Verdict, compare},
     },
     error::{Error, ErrorKind},
 };

@@ -5,7 +5,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Admin, Isolation, TopicPartition, Waker},
+    cluster::{Admin, Isolation, TopicPartition, internal::Waker},
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,

@@ -3,7 +3,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::{
-    dsl::topology::{KeyRoute, StoreKeys, Subtopology, Topology},
+    dsl::{
+        internal::{KeyRoute, StoreKeys},
+        topology::{Subtopology, Topology},
+    },
     restore::keys::keyed_stores,
 };
 

@@ -209,7 +209,10 @@ mod tests {
     #[test]
     fn unreadable_partitions_stall_without_blocking_commits() {
         let unreadable = |partition, seconds| {
-            let (failures, since) = (crate::cluster::ReadFailures::default(), std::time::Instant::now());
+            let (failures, since) = (
+                crate::cluster::internal::ReadFailures::default(),
+                std::time::Instant::now(),
+            );
             let now = since + Duration::from_secs(seconds);
             let partition = crate::cluster::TopicPartition::new("orders", partition);
             failures.failed(&partition, "no leader", since, now);

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use crate::{
-    cluster::{CopartitionGroup, SubtopologyDescription, TopicInfo, TopologyDescription},
+    cluster::{
+        TopicInfo,
+        internal::{CopartitionGroup, SubtopologyDescription, TopologyDescription},
+    },
     config::StreamsConfig,
     dsl::{
         engine::{InternalTopic, TopicRef},

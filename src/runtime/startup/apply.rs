@@ -18,9 +18,9 @@ use super::{
 use crate::{
     cluster::{
         Admin, Cluster, GroupDescription, Isolation, OffsetToCommit,
-        codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
+        internal::codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
     },
-    dsl::topology::{
+    dsl::internal::{
         changes::manifest_of,
         manifest::{Exposure, Manifest},
     },

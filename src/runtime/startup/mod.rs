@@ -50,15 +50,18 @@ use super::{
 };
 use crate::{
     clock::millis,
-    cluster::{Admin, Cluster, GroupClient, NoopWaker},
+    cluster::{
+        Admin, Cluster,
+        internal::{GroupClient, NoopWaker},
+    },
     config::StreamsConfig,
     dsl::{
-        engine::calls::{CallRuntime, Spawn},
-        topology::{
-            Topology,
+        internal::{
+            calls::{CallRuntime, Spawn},
             changes::{manifest_of, omit_values},
             manifest::Exposure,
         },
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     metrics::counters::Metrics,

@@ -6,12 +6,15 @@ use super::steps::Timer;
 pub(super) use super::steps::poll_to_completion;
 use crate::{
     cluster::{
-        Admin, Cluster, GroupAdmin, GroupRequest, GroupResponse, Isolation, NoopWaker, OffsetToCommit, TopicPartition,
-        codes::{GROUP_AUTHORIZATION_FAILED, UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
+        Admin, Cluster, GroupAdmin, Isolation, OffsetToCommit, TopicPartition,
+        internal::{
+            GroupRequest, GroupResponse, NoopWaker,
+            codes::{GROUP_AUTHORIZATION_FAILED, UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
+        },
     },
     config::StreamsConfig,
     dsl::engine::RawRecord,
-    error::{Error, ErrorKind, Result},
+    error::{Error, Result},
     runtime::{
         REQUEST_TIMEOUT,
         io::{

@@ -9,7 +9,7 @@ use crate::{
     clock::{Clock, Now},
     cluster::{OffsetToCommit, TopicPartition, memory::MemoryCluster},
     dsl::{
-        engine::calls::Stepped,
+        internal::calls::Stepped,
         prelude::{I64Serde, StreamsBuilder, StringSerde, TimeWindows},
     },
     runtime::{REQUEST_TIMEOUT, connectors::DeclaredConnectors, shared::coarse_clock::TickingClock},

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use crate::{
-    cluster::{Throttling, Waker},
+    cluster::internal::{Throttling, Waker},
     config::StreamsConfig,
     dsl::{
-        engine::{CompleteUntil, calls::CallRuntime},
+        internal::{CompleteUntil, calls::CallRuntime},
         topology::Topology,
     },
     hosting::views::Views,
@@ -19,7 +19,7 @@ use crate::{
         },
         topics::Completeness,
     },
-    state::{GlobalReader, StateEngine},
+    state::{StateEngine, internal::GlobalReader},
     task::{ManifestMark, Output},
 };
 

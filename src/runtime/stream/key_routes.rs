@@ -5,8 +5,11 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    cluster::{RecordBatch, TopicPartition},
-    dsl::topology::{KeyRoute, Topology, changes},
+    cluster::{TopicPartition, internal::RecordBatch},
+    dsl::{
+        internal::{KeyRoute, changes},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     runtime::shared::routes::{partition_key, routed_stores},

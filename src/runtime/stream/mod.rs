@@ -37,7 +37,10 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{ClusterError, Consumer, ErrorClass, GroupClient, Isolation, TaskLists, codes::FENCED_MEMBER_EPOCH},
+    cluster::{
+        ClusterError, ErrorClass, Isolation,
+        internal::{Consumer, GroupClient, TaskLists, codes::FENCED_MEMBER_EPOCH},
+    },
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     metrics::{counters, thread::MetricsRecorder},

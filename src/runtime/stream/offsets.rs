@@ -3,7 +3,10 @@
 use rustc_hash::FxHashMap;
 
 use crate::{
-    cluster::{ClusterError, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step},
+    cluster::{
+        ClusterError, OffsetToCommit,
+        internal::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
+    },
     commit::CommitIo,
     runtime::shared::link::MemberShared,
     task::Output,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Step, TaskLists},
+    cluster::internal::{Step, TaskLists},
     error::Error,
     failpoint::fail_point,
     metrics::counters::add,

@@ -16,11 +16,11 @@ use std::{
 
 use super::{Kind, Settings, SettingsByTopic, Topic, effect, kinds::RETENTION_BYTES, read, settings::record_limit};
 use crate::{
-    cluster::{self, Admin, OffsetToCommit, RecordBatch, TopicPartition},
+    cluster::{self, Admin, OffsetToCommit, TopicPartition, internal::RecordBatch},
     config::{StreamsConfig, TopologyChanges},
-    dsl::{
-        engine::repeats,
-        topology::manifest::{Danger, Exposure},
+    dsl::internal::{
+        manifest::{Danger, Exposure},
+        repeats,
     },
     error::{Error, ErrorKind, Result},
     runtime::REQUEST_TIMEOUT,

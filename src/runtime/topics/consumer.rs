@@ -8,8 +8,8 @@ use std::{
 use super::Completeness;
 use crate::{
     cluster::{
-        Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, ReadFailures, Result, StartOffset,
-        TopicId, TopicPartition, Waker,
+        Admin, Cluster, ClusterError, ErrorClass, Result, StartOffset, TopicId, TopicPartition,
+        internal::{Consumer, ConsumerConfig, Fetched, ReadFailures, Waker},
     },
     error::{self, ErrorKind},
 };

@@ -7,9 +7,9 @@ use super::{Topic, format_settings, kinds::LAG, read, repair};
 use crate::{
     cluster::{
         Admin, ClusterError, ErrorClass, Result, TopicInfo,
-        codes::{INVALID_CONFIG, POLICY_VIOLATION, TOPIC_ALREADY_EXISTS},
+        internal::codes::{INVALID_CONFIG, POLICY_VIOLATION, TOPIC_ALREADY_EXISTS},
     },
-    dsl::topology::manifest::{Danger, Exposure},
+    dsl::internal::manifest::{Danger, Exposure},
     runtime::REQUEST_TIMEOUT,
 };
 

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    cluster::{TopicInfo, TopologyDescription},
+    cluster::{TopicInfo, internal::TopologyDescription},
     config::StreamsConfig,
     dsl::{
         engine::InternalTopic,
-        topology::{
-            HistoryPlan, StoreDefinition, Topology,
+        internal::{
+            HistoryPlan,
             manifest::{self, Danger, Exposure},
         },
+        topology::{StoreDefinition, Topology},
     },
     state::StoreKind,
     task::order::version::{journal_topic, results_topic, rows_topic, versions_topic},
@@ -89,7 +90,7 @@ impl Topic {
         };
         let store_ms = BTreeMap::from_iter(topology.all_stores().filter_map(store_ms));
         let is_exact = topology.event_time().is_exact();
-        let has_clocks = is_exact || !store_ms.is_empty() || topology.has_deadlines();
+        let has_clocks = is_exact || !store_ms.is_empty() || topology.plan().has_deadlines();
         let mut topics = Vec::new();
         for part in &description.subtopologies {
             let changelogs = part.state_changelog_topics.iter().map(|info| (Kind::Changelog, info));

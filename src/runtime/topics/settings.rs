@@ -8,10 +8,10 @@ use std::{
 
 use super::kinds::{Configs, LAG, POLICY, RECORD_BYTES, RETENTION, RETENTION_BYTES, TIMESTAMPS, Topic};
 use crate::{
-    cluster::{Admin, ClusterError, ErrorClass, Result, codes::INVALID_CONFIG},
-    dsl::{
-        engine::repeats,
-        topology::manifest::{Danger, Exposure, progress_topic},
+    cluster::{Admin, ClusterError, ErrorClass, Result, internal::codes::INVALID_CONFIG},
+    dsl::internal::{
+        manifest::{Danger, Exposure, progress_topic},
+        repeats,
     },
     runtime::{REQUEST_TIMEOUT, is_transient},
 };

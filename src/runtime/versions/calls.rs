@@ -12,11 +12,12 @@ use super::{
 };
 use crate::{
     dsl::{
-        engine::{
+        internal::{
             Stamp,
             following::{RawCall, Repeat},
+            held_row,
+            request_headers::has_result,
         },
-        operators::{held_row, request_headers::has_result},
         prelude::Headers,
         topology::Topology,
     },
@@ -52,7 +53,7 @@ impl Calls {
         results: Ranges,
         replies: &Replies,
     ) -> AttemptResult<Self> {
-        let (repeats, mut calls) = (&topology.history_plan().journal.repeats, Self::default());
+        let (repeats, mut calls) = (&topology.plan().history_plan().journal.repeats, Self::default());
         if repeats.is_empty() || switch.force != Some(InDoubt::Repeat) || switch.in_doubt_from.is_none() {
             return Ok(calls);
         }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::topology::paths::Paths,
+    dsl::internal::paths::Paths,
     error::Result,
     log_throttle,
     runtime::{
@@ -60,8 +60,8 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint, name: &str, switch: &Switc
         new: Progress::new(&log, &switch.to)?,
         log,
         handover: Handover::new(b, switch),
-        paths: b.topology.paths(),
-        event_times: EventTimes::new(&b.topology.history_plan().journal.extracted_times),
+        paths: b.topology.plan().paths(),
+        event_times: EventTimes::new(&b.topology.plan().history_plan().journal.extracted_times),
         is_prepared: false,
         targets: BTreeMap::new(),
         sorted: SortedSources::default(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, slice::from_ref, sync::Arc};
 use super::{log::Log, progress::Progress};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{RawRecord, following::RawExtractor},
+    dsl::{engine::RawRecord, internal::following::RawExtractor},
     runtime::io::retry::AttemptResult,
     task::order::version::{Entry, EntryKind, TimeChecksum, journal_topic},
 };

@@ -32,9 +32,10 @@ pub(super) async fn run(timer: &Timer, b: &Blueprint) -> Result<()> {
         for source in external_names(topology.subtopologies().iter().flat_map(|part| &part.sources)) {
             // The journal of a table is compacted instead.
             let may_have_expired = topology
+                .plan()
                 .inherited_since(&source)
                 .is_some_and(|since| since < expired_ms)
-                && !topology.history_plan().journal.tables.contains(&*source);
+                && !topology.plan().history_plan().journal.tables.contains(&*source);
             let journal = journal_topic(&b.config.application_id, &source);
             if may_have_expired
                 && let Err(failure) = delete_before(timer, b, &journal, expired_ms).await

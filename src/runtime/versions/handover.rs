@@ -22,12 +22,14 @@ use super::{
     timers::Timers,
 };
 use crate::{
-    cluster::{NoopWaker, Sent},
+    cluster::internal::{NoopWaker, Sent},
     dsl::{
         engine::{RawHeaders, RawRecord},
-        operators::request_headers::{TOKEN, pending_row, stored_reply},
+        internal::{
+            HistoryPlan,
+            request_headers::{TOKEN, pending_row, stored_reply},
+        },
         prelude::Headers,
-        topology::HistoryPlan,
     },
     runtime::{
         REQUEST_TIMEOUT,

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::service::{FORMAT, Outcome, Service, rejection, versions_topic};
 use crate::{
     cluster::{
-        Admin, Cluster, Consumer, ConsumerConfig, Isolation, NoopWaker, Producer, ProducerConfig, ProducerRecord,
-        StartOffset, Step, TopicPartition, Waker,
+        Admin, Cluster, Isolation, StartOffset, TopicPartition,
+        internal::{Consumer, ConsumerConfig, NoopWaker, Producer, ProducerConfig, ProducerRecord, Step, Waker},
     },
     dsl::engine::RawRecord,
     error::{Error, ErrorKind, Result},

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::service::{InDoubt, Origin, Rows, Service, Switch, Version, rejection};
 use crate::{
-    dsl::topology::paths::{Hold, HoldKind, Memory, Needs, OutputPaths, Paths, Shape},
+    dsl::internal::paths::{Hold, HoldKind, Memory, Needs, OutputPaths, Paths, Shape},
     error::Result,
     runtime::topics::Topic,
     task::order::version::Withheld,

@@ -6,7 +6,10 @@ use super::{
     service::{Program, rejection},
 };
 use crate::{
-    cluster::{GroupClient, GroupRequest, GroupResponse, NoopWaker, OffsetToCommit, TopicPartition},
+    cluster::{
+        OffsetToCommit, TopicPartition,
+        internal::{GroupClient, GroupRequest, GroupResponse, NoopWaker},
+    },
     dsl::engine::RawRecord,
     error::Result,
     runtime::{

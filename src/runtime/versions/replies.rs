@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     dsl::{
-        operators::request_headers::{adopted_token, has_result, is_reply},
+        internal::request_headers::{adopted_token, has_result, is_reply},
         topology::Topology,
     },
     runtime::io::{retry::AttemptResult, scan::Ranges, writer::SourceRecord},
@@ -85,7 +85,7 @@ impl Replies {
             replies: LastRecords::new(space, of_both(replies)),
             unstored: BTreeMap::new(),
         };
-        let names = topology.history_plan().journal.request_stores.iter();
+        let names = topology.plan().history_plan().journal.request_stores.iter();
         Self {
             space: space.clone(),
             stores: names.filter(|_| switch.copies_replies).map(open).collect(),

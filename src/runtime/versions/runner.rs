@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     clock::{Now, millis, unthrottled},
-    cluster::{Stopwatch, Waker},
+    cluster::internal::{Stopwatch, Waker},
     error::{Error, Result},
     log_throttle,
     runtime::{

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::{Finding, Plan, Verdict};
 pub use crate::task::order::version::versions_topic;
 use crate::{
-    dsl::topology::paths::{OutputPaths, Paths},
+    dsl::internal::paths::{OutputPaths, Paths},
     error::{Error, ErrorKind},
     task::order::version::{Instruction, SourceOffsets, Step},
 };

@@ -20,7 +20,10 @@ use crate::{
         engine::InternalTopic,
         topology::{StoreDefinition, Subtopology, Topology},
     },
-    state::{ChangelogRecord, MemoryDisk, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskDatabase},
+    state::{
+        StateEngine, StoreBackend, StoreKind, StoreSpec,
+        internal::{ChangelogRecord, MemoryDisk, StoreIndex, TaskDatabase},
+    },
     task::task_name,
 };
 

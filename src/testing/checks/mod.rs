@@ -20,7 +20,8 @@ use super::{
 };
 use crate::{
     cluster::{
-        Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, NoopWaker, StartOffset, TopicPartition,
+        Admin, Cluster, Isolation, StartOffset, TopicPartition,
+        internal::{Consumer, ConsumerConfig, Fetched, NoopWaker},
         memory::MemoryCluster,
     },
     dsl::engine::TopicRef,
@@ -110,9 +111,9 @@ impl Checker {
     pub(super) fn expect_version(&mut self, plan: &Plan) {
         let (topology, id) = (&plan.topology, &self.application_id);
         self.repartitions = repartition_topics(topology, id)
-            .chain(topology.history_plan().history_topics(id))
+            .chain(topology.plan().history_plan().history_topics(id))
             .collect();
-        self.drained = (topology.has_async() || topology.has_deadlines()).then(BTreeMap::new);
+        self.drained = (topology.plan().has_async() || topology.plan().has_deadlines()).then(BTreeMap::new);
         self.evaluated.clear();
     }
 
@@ -131,7 +132,7 @@ impl Checker {
             offsets.map(|offset| format!("the offset {} of {:?}", offset.offset, offset.partition)),
         );
         // The last report of a stopped instance may still be in flight.
-        let progress = crate::dsl::topology::manifest::progress_topic("");
+        let progress = crate::dsl::internal::manifest::progress_topic("");
         for topic in self
             .cluster
             .topics()
@@ -330,7 +331,7 @@ impl Checker {
                     let known = committed.get(&partition).copied();
                     let from = known.unwrap_or(0);
                     let is_ordered =
-                        matches!(source, TopicRef::Internal(_)) && !plan.topology.order_plan().lanes.is_empty();
+                        matches!(source, TopicRef::Internal(_)) && !plan.topology.plan().order_plan().lanes.is_empty();
                     let mut left = read(&self.cluster, &partition, self.isolation, from)?;
                     if is_ordered && !left.is_empty() {
                         let mut offsets = self.cluster.committed_offsets(&self.application_id).into_iter();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::offsets;
 use crate::{
     cluster::{
-        Admin, GroupClient, GroupRequest, GroupResponse, Isolation, QueryEndpoint, RequestId, Result, TopicId,
-        TopicInfo, TopicPartition,
+        Admin, Isolation, QueryEndpoint, Result, TopicId, TopicInfo, TopicPartition,
+        internal::{GroupClient, GroupRequest, GroupResponse, RequestId},
     },
     mutants::{Mutant, is_injected},
 };

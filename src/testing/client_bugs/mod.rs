@@ -13,8 +13,8 @@ use self::{
 };
 use crate::{
     cluster::{
-        Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Isolation, OffsetToCommit,
-        Producer, ProducerConfig, Result, Waker,
+        Admin, Cluster, GroupAdmin, Isolation, OffsetToCommit, Result,
+        internal::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
     },
     mutants::{Mutant, is_injected},
 };
@@ -23,7 +23,7 @@ use crate::{
 pub struct Mistaken<C> {
     cluster: C,
 }
-millstream_dsl::opaque_debug!(Mistaken<C>);
+millstream_dsl::internal::opaque_debug!(Mistaken<C>);
 
 impl<C: Cluster> Mistaken<C> {
     /// Wraps a cluster.

@@ -3,8 +3,11 @@
 use super::{is_for_restore, offsets};
 use crate::{
     cluster::{
-        Consumer, ConsumerConfig, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, ReadFailures,
-        RecordBatch, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId, TopicPartition,
+        OffsetToCommit, Result, StartOffset, TopicId, TopicPartition,
+        internal::{
+            Consumer, ConsumerConfig, Fetched, GroupIdentity, Producer, ProducerRecord, ReadFailures, RecordBatch,
+            RecordSize, RefusedRecord, Sent, Step, TopicHandle,
+        },
     },
     dsl::engine::RawRecord,
     mutants::{Mutant, is_injected},

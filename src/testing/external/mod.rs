@@ -21,7 +21,7 @@ use super::{
 use crate::{
     cluster::{self, Cluster, memory::MemoryCluster},
     connect::{ConnectError, SinkOptions, SourceOptions},
-    dsl::{engine::calls::Spawn, topology::HistoryPlan},
+    dsl::internal::{HistoryPlan, calls::Spawn},
     runtime::connectors::DeclaredConnectors,
 };
 

@@ -3,7 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use super::Faults;
-use crate::cluster::{Cluster, NoopWaker, ProducerConfig, memory::MemoryCluster};
+use crate::cluster::{
+    Cluster,
+    internal::{NoopWaker, ProducerConfig},
+    memory::MemoryCluster,
+};
 use crate::testing::{
     instance::{Instance, Lifecycle},
     random::Random,

@@ -20,7 +20,7 @@ use crate::{
 /// Faults are injected as in any simulation, but the script writes the input and checks the results: the built-in checks assume
 /// that logs and committed offsets only grow.
 pub struct Stage<'a>(Simulation<'a>);
-millstream_dsl::opaque_debug!(Stage<'a>);
+millstream_dsl::internal::opaque_debug!(Stage<'a>);
 
 impl<'a> Simulation<'a> {
     pub(in crate::testing) fn run_script(

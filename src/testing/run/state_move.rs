@@ -15,13 +15,7 @@ use std::{
 use super::{MS, SECOND, Simulation, StepResult};
 use crate::{
     clock::Now,
-    cluster::{
-        Cluster,
-        memory::{
-            RequestKind,
-            transport::{Connection, Delivery, Message, Network},
-        },
-    },
+    cluster::{Cluster, memory::RequestKind},
     runtime::startup::{moves, session::Session, steps::Steps},
     testing::{
         checks::error_text,
@@ -30,6 +24,7 @@ use crate::{
         world::lock,
     },
 };
+use millstream_memory::internal::transport::{Connection, Delivery, Message, Network};
 
 const MAX_KILLS: u64 = 5;
 /// If the old application has not caught up after this time, the faults are ended.

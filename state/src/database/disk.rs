@@ -11,7 +11,7 @@ use crate::{Result, StateError, StoreSpec};
 /// An in-memory state directory that outlives the engines opened on it, for crash simulations.
 ///
 /// ```
-/// use millstream_state::{MemoryDisk, StateEngine};
+/// use millstream_state::{internal::MemoryDisk, StateEngine};
 ///
 /// let disk = MemoryDisk::new("instance-1");
 /// let engine = StateEngine::on_memory_disk(&disk);
@@ -126,7 +126,6 @@ impl MemoryDisk {
     }
 
     /// Makes the next `checks` backlog checks report a compaction backlog, except for tasks whose name ends in `1`.
-    #[doc(hidden)]
     pub fn fall_behind(&self, checks: u32) {
         self.lock().backlog_checks_left = checks;
     }

@@ -56,7 +56,6 @@ pub(crate) trait CacheFlushTarget {
 
 /// A callback that may replace the value of a row just before the row is flushed from the record cache. It receives the
 /// key, the context of the newest update and the value. It returns whether it has replaced the value.
-#[doc(hidden)]
 pub type Refresh<'a> = &'a mut dyn FnMut(&[u8], &RecordContext, &mut Vec<u8>) -> Result<bool>;
 
 /// Receives the updates that leave the record cache.

@@ -47,7 +47,6 @@ impl KeyValueStore {
         self.core.announce_keys(keys.map(hash_of))
     }
     /// Like [`expect`](Self::expect), but also reads the rows that are not in memory from disk, in one batch.
-    #[doc(hidden)]
     pub fn expect_reads<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
         let is_used = self.expect(keys.clone());
         if is_used {
@@ -56,18 +55,15 @@ impl KeyValueStore {
         is_used
     }
     /// States that [`CachedUpdate::old`] is needed only for deletions, which saves a read before each write.
-    #[doc(hidden)]
     pub fn skip_old_values(&self) {
         self.core.table.borrow_mut().keeps_old_values = false;
     }
     /// Returns the current budget of the store's row cache.
-    #[doc(hidden)]
     pub fn row_cache_bytes(&self) -> usize {
         self.core.table.borrow().clean_budget_bytes
     }
     /// States that an operator keeps decoded rows, whose `bytes` are taken from the row cache. Those that it has yet to
     /// write count as cached updates and as uncommitted writes.
-    #[doc(hidden)]
     pub fn set_decoded_size(&self, bytes: usize, unwritten_rows: usize, unwritten_bytes: usize) {
         self.core.table.borrow_mut().decoded = DecodedSize {
             bytes,
@@ -204,7 +200,6 @@ impl KeyValueStore {
     }
 
     /// Like [`flush_cache`](Self::flush_cache), but first calls `refresh`, which may replace each value.
-    #[doc(hidden)]
     pub fn flush_refreshed(
         &self,
         refresh: Option<Refresh<'_>>,

@@ -60,7 +60,6 @@ impl RecordBuffer {
     }
 
     /// Returns the highest timestamp that was written, or -1.
-    #[doc(hidden)]
     pub fn observed_time(&self) -> i64 {
         self.core.max_timestamp_ms()
     }
@@ -120,7 +119,6 @@ impl RecordBuffer {
     ///
     /// # Errors
     /// Same as `release`.
-    #[doc(hidden)]
     pub fn release_until<E: From<StateError>>(
         &self,
         until: i64,
@@ -179,7 +177,6 @@ impl RecordBuffer {
     }
 
     /// Returns the record key in the key of a row.
-    #[doc(hidden)]
     pub fn key_in(row_key: &[u8]) -> Option<&[u8]> {
         row_key.get(KEY_OFFSET..row_key.len().saturating_sub(SEQUENCE_BYTES))
     }
@@ -188,7 +185,6 @@ impl RecordBuffer {
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    #[doc(hidden)]
     pub fn earliest(&self) -> Result<i64> {
         let generation = self.core.generation();
         if let Some(earliest) = self.earliest.get()

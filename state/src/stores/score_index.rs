@@ -9,7 +9,6 @@ use crate::{KeyValueStore, Result, StoreKind, StoreSpec, UpdateContext};
 
 impl StoreSpec {
     /// Returns the spec of the score index for this key-value store, which must be written with `put_scored`.
-    #[doc(hidden)]
     #[must_use]
     pub fn score_index(&self) -> Self {
         Self::unlogged(format!("{}{SUFFIX}", self.name), StoreKind::Raw, self.backend)
@@ -29,7 +28,6 @@ pub(crate) fn entry_of(key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     Some([group, rest.get(..usize::from(*length))?, item].concat())
 }
 
-#[doc(hidden)]
 impl KeyValueStore {
     /// Returns the score index, if the store has one.
     pub fn score_index(&self) -> Option<Rc<Self>> {

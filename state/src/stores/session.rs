@@ -199,7 +199,6 @@ impl SessionStore {
     ///
     /// # Errors
     /// Same as `put`.
-    #[doc(hidden)]
     #[inline]
     pub fn admit(
         &self,

@@ -31,7 +31,6 @@ pub(crate) const NOT_STORED: Checkpoint = Checkpoint {
 
 impl StoreSpec {
     /// Returns the spec of the time index for this key-value store. A task opened with both specs maintains the index.
-    #[doc(hidden)]
     #[must_use]
     pub fn time_index(&self) -> Self {
         let purpose = if self.kind.is_timestamped() { "ttl" } else { "timer" };
@@ -284,7 +283,6 @@ impl Core {
     }
 }
 
-#[doc(hidden)]
 impl KeyValueStore {
     /// Returns a lower bound for the times of the rows on one timeline, or `i64::MAX` if there are no rows or no index.
     #[inline]

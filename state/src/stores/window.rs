@@ -30,19 +30,16 @@ macro_rules! segmented_store_methods {
         }
 
         /// Returns the highest row time that was written, or -1.
-        #[doc(hidden)]
         pub fn observed_time(&self) -> i64 {
             self.core.max_timestamp_ms()
         }
 
         /// Returns the earliest row time that is still readable if the highest row time written is `max_timestamp_ms`.
-        #[doc(hidden)]
         pub fn readable_from(&self, max_timestamp_ms: i64) -> i64 {
             self.segments.readable_from(max_timestamp_ms)
         }
 
         /// Like [`readable_from`](Self::readable_from), but includes expired rows whose segment is not deleted yet.
-        #[doc(hidden)]
         pub fn kept_from(&self, max_timestamp_ms: i64) -> i64 {
             self.segments.kept_from(max_timestamp_ms)
         }
@@ -63,7 +60,6 @@ macro_rules! segmented_store_methods {
         }
 
         /// Like [`flush_cache`](Self::flush_cache), but first calls `refresh`, which may replace each value.
-        #[doc(hidden)]
         pub fn flush_refreshed(
             &self,
             refresh: Option<$crate::Refresh<'_>>,
@@ -154,7 +150,6 @@ impl WindowStore {
     }
 
     /// Like [`expect`](Self::expect), but also reads the rows that are not in memory from disk, in one batch.
-    #[doc(hidden)]
     pub fn expect_reads<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)> + Clone) -> bool {
         let is_used = self.expect(windows.clone());
         if is_used {

@@ -14,7 +14,6 @@ fn note_name(store: &str) -> String {
     format!("clocks/{store}")
 }
 
-#[doc(hidden)]
 impl TaskDatabase {
     /// Returns whether a changelog record holds clocks instead of a row.
     #[inline]
@@ -45,7 +44,6 @@ impl TaskDatabase {
     }
 }
 
-#[doc(hidden)]
 impl TaskState {
     /// Returns the clocks of a store as of the last commit, or an empty vector if it has none.
     pub fn logged_clocks(&self, store: &str) -> Result<Vec<u8>> {

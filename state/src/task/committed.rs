@@ -122,7 +122,6 @@ impl TaskDatabase {
     }
 
     /// Raises the retention of a window or session store until the database is closed. Returns the store's index.
-    #[doc(hidden)]
     pub fn extend_retention(&mut self, store: &str, to_ms: i64) -> Option<StoreIndex> {
         let (index, spec) = (0..).zip(&mut self.specs).find(|(_, spec)| *spec.name == *store)?;
         if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut spec.kind {

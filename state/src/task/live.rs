@@ -222,7 +222,6 @@ impl TaskState {
     }
 
     /// Enlarges the row caches of the non-global stores until [`return_row_cache`](Self::return_row_cache) is called.
-    #[doc(hidden)]
     pub fn lend_row_cache(&self, bytes: usize) {
         let cores = &self.inner.cores;
         let local_stores = cores.iter().filter(|core| core.by_time.get().is_none()).count();
@@ -233,7 +232,6 @@ impl TaskState {
     }
 
     /// Restores the normal row cache budgets, and frees the cached rows of each store that has no uncommitted writes.
-    #[doc(hidden)]
     pub fn return_row_cache(&self) {
         for core in &self.inner.cores {
             let mut table = core.table.borrow_mut();
@@ -245,7 +243,6 @@ impl TaskState {
     }
 
     /// Returns the number of rows that were read by key from disk, because the row cache did not have them.
-    #[doc(hidden)]
     pub fn reloaded_rows(&self) -> u64 {
         let cores = self.inner.cores.iter().filter(|core| core.spec.is_on_disk());
         cores.map(|core| core.table.borrow().reloaded_rows).sum()
@@ -260,14 +257,12 @@ impl TaskState {
     }
 
     /// Starts a pass over the keys of a store, to change their encoding.
-    #[doc(hidden)]
     pub fn rekeying(&self, name: &str) -> Option<crate::Rekeying> {
         let core = self.inner.cores.iter().find(|core| *core.spec.name == *name)?;
         Some(crate::Rekeying::new(core.clone()))
     }
 
     /// Returns a note as of the last commit.
-    #[doc(hidden)]
     pub fn committed_note(&self, name: &str) -> Result<Option<Vec<u8>>> {
         self.inner.database.with_mut(|database| database.note(name))
     }
@@ -329,7 +324,6 @@ impl TaskState {
     ///
     /// # Errors
     /// Fails on a database error.
-    #[doc(hidden)]
     pub fn stage(&self) -> Result<()> {
         let Inner {
             cores, notes, database, ..
@@ -358,7 +352,6 @@ impl TaskState {
     ///
     /// # Errors
     /// Same as `commit`.
-    #[doc(hidden)]
     pub fn commit_staged(&self, offsets: &[(StoreIndex, i64)]) -> Result<()> {
         self.write(offsets, false)?;
         self.inner.cores.iter().for_each(|core| core.confirm_commit());
@@ -421,7 +414,6 @@ impl TaskState {
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
-    #[doc(hidden)]
     pub fn rewind(&self, limit: i64, to: i64) -> Result<()> {
         self.inner.cores.iter().try_for_each(|core| rewind(core, limit, to))
     }
@@ -437,7 +429,6 @@ impl TaskState {
     }
 
     /// Returns whether the task should pause until the database's memtable flushes and compactions have caught up.
-    #[doc(hidden)]
     pub fn is_behind(&self) -> bool {
         let database = self.inner.database.inner.borrow();
         database.as_ref().is_some_and(TaskDatabase::is_behind)
@@ -456,20 +447,17 @@ impl TaskState {
     }
 
     /// Returns the number of updates in the record cache of a store, or that its operator has yet to write.
-    #[doc(hidden)]
     pub fn cached_updates(&self, store: StoreIndex) -> usize {
         let table = self.core(store).map(|core| core.table.borrow());
         table.map_or(0, |table| table.pending_count() + table.decoded.unwritten_rows)
     }
 
     /// Returns the budget of a store's record cache.
-    #[doc(hidden)]
     pub fn cache_bytes(&self, store: StoreIndex) -> usize {
         self.core(store).map_or(0, |core| core.cache_bytes())
     }
 
     /// Limits the next flush of a store's record cache to the `updates` rows that were updated least recently.
-    #[doc(hidden)]
     pub fn limit_next_flush(&self, store: StoreIndex, updates: usize) {
         if let Some(core) = self.core(store) {
             core.flush_limit.set(Some(updates));

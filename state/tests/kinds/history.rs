@@ -1,7 +1,10 @@
 //! Compares versioned stores with a model that keeps every version.
 use std::collections::BTreeMap;
 
-use millstream_state::{StoreKind, StoreSpec, TaskState, VersionedRow};
+use millstream_state::{
+    StoreKind, StoreSpec,
+    internal::{TaskState, VersionedRow},
+};
 
 use super::Kind;
 use crate::support::{context, spec};

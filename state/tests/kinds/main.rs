@@ -12,7 +12,10 @@ mod timed;
 
 use std::rc::Rc;
 
-use millstream_state::{StateEngine, StoreSpec, TaskDatabase, TaskState};
+use millstream_state::{
+    StateEngine, StoreSpec,
+    internal::{TaskDatabase, TaskState},
+};
 use proptest::prelude::*;
 use support::{Changelog, Logged, STORE};
 

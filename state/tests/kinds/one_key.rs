@@ -1,7 +1,10 @@
 //! Checks that reading the windows of one key, as joins do, gives the same rows as a full scan, whatever is cached.
 use std::rc::Rc;
 
-use millstream_state::{StateEngine, StateError, StoreIndex, TaskOptions, TaskState, WindowList, WindowStore};
+use millstream_state::{
+    StateEngine, StateError,
+    internal::{StoreIndex, TaskOptions, TaskState, WindowList, WindowStore},
+};
 
 use crate::support::{Changelog, context, random::Rng, windows};
 

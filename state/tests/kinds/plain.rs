@@ -1,7 +1,7 @@
 //! Compares key-value stores with a map.
 use std::collections::BTreeMap;
 
-use millstream_state::{StoreKind, StoreSpec, TaskState};
+use millstream_state::{StoreKind, StoreSpec, internal::TaskState};
 
 use super::Kind;
 use crate::support::{context, spec};

@@ -1,7 +1,7 @@
 //! The model of an LRU store: a list ordered by last use, and a map for the record cache.
 use std::collections::BTreeMap;
 
-use millstream_state::{StoreKind, StoreSpec, TaskState};
+use millstream_state::{StoreKind, StoreSpec, internal::TaskState};
 
 use super::Kind;
 use crate::support::{Logged, context, spec};

@@ -2,7 +2,10 @@
 //! which retention is measured.
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_state::{CachedUpdate, StoreKind, StoreSpec, TaskState};
+use millstream_state::{
+    StoreKind, StoreSpec,
+    internal::{CachedUpdate, TaskState},
+};
 
 use super::Kind;
 use crate::support::{Logged, context, spec, windows};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use millstream_state::{TaskOptions, TaskState};
+use millstream_state::internal::{TaskOptions, TaskState};
 use proptest::{prelude::*, test_runner::RngSeed};
 
 use crate::support::{Changelog, cached_key_value, context, engine};

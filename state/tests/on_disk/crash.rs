@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::{Changelog, STORE, context, engine, key_value, open_task};
-use millstream_state::{StateEngine, StateError, TaskState};
+use millstream_state::{StateEngine, StateError, internal::TaskState};
 
 const CHILD: &str = "MILLSTREAM_CRASH_TEST";
 const KEYS: i64 = 50;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support::{Changelog, STORE, context, key_value};
-use millstream_state::{StateEngine, TaskState};
+use millstream_state::{StateEngine, internal::TaskState};
 
 const CHILD: &str = "MILLSTREAM_CRASH_INSIDE";
 const KEYS: i64 = 3_000;
@@ -118,7 +118,8 @@ fn assert_consistent(dir: &Path) {
         return;
     };
     assert_eq!(rows.len() as i64, KEYS);
-    let of_round = |row: &&millstream_state::Row| row.timestamp == round && row.value[..8] == round.to_be_bytes();
+    let of_round =
+        |row: &&millstream_state::internal::Row| row.timestamp == round && row.value[..8] == round.to_be_bytes();
     assert_eq!(rows.iter().filter(of_round).count() as i64, KEYS, "round {round}");
 }
 

@@ -10,7 +10,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::support::{FullChangelog, changelog_record, context, engine, sessions, spec, windows};
-use millstream_state::{ChangelogRecord, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState};
+use millstream_state::{
+    StateEngine, StoreKind, StoreSpec,
+    internal::{ChangelogRecord, StoreIndex, TaskDatabase, TaskState},
+};
 
 /// The format this version writes.
 const CURRENT_FORMAT: u32 = 3;

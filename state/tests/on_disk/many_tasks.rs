@@ -5,7 +5,10 @@ use std::path::Path;
 use std::rc::Rc;
 
 use crate::support::{context, spec};
-use millstream_state::{NoChangelog, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskState};
+use millstream_state::{
+    StateEngine, StoreKind, StoreSpec,
+    internal::{NoChangelog, StoreIndex, TaskState},
+};
 
 const MEMORY_BYTES: usize = 64 << 20;
 const STORES: [&str; 3] = ["a", "b", "c"];

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::support::{Changelog, STORE, context, engine, key_value};
-use millstream_state::{StateEngine, TaskState};
+use millstream_state::{StateEngine, internal::TaskState};
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use crate::support::{Changelog, STORE, context, key_value, spec, windows};
 use millstream_state::{
-    GlobalReader, GlobalState, KeyValueStore, MemoryDisk, StateEngine, StateError, StoreBackend, StoreIndex, StoreSpec,
-    TaskOptions, TaskState,
+    StateEngine, StateError, StoreBackend, StoreSpec,
+    internal::{GlobalReader, GlobalState, KeyValueStore, MemoryDisk, StoreIndex, TaskOptions, TaskState},
 };
 
 fn in_memory() -> StoreSpec {

@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use millstream_state::{
-    ChangelogRecord, Headers, LoggedHeaders, StateEngine, StateError, StoreIndex, StoreSpec, TaskState, keep_headers,
+    Headers, StateEngine, StateError, StoreSpec,
+    internal::{ChangelogRecord, LoggedHeaders, StoreIndex, TaskState, keep_headers},
 };
 
 use crate::support::{FullChangelog, context, key_value, sessions, windows};
@@ -62,7 +63,7 @@ fn headers_survive_reads_and_restoration() {
     keys.put(b"k", Some(&row(b"1", &header("a"))), 7, &context(1)).unwrap();
     keys.put(b"gone", Some(&row(b"2", &header("a"))), 8, &context(2))
         .unwrap();
-    let deleting = millstream_state::RecordContext {
+    let deleting = millstream_state::internal::RecordContext {
         headers: header("why"),
         ..context(3)
     };

@@ -3,7 +3,10 @@
 use std::rc::Rc;
 
 use crate::support::{Changelog, STORE, context, empty, spec};
-use millstream_state::{KeyValueStore, StoreKind, StoreSpec, TaskDatabase, TaskState};
+use millstream_state::{
+    StoreKind, StoreSpec,
+    internal::{KeyValueStore, TaskDatabase, TaskState},
+};
 
 fn lru(timestamped: bool, caching: bool) -> StoreSpec {
     let kind = StoreKind::Lru {

@@ -2,7 +2,10 @@
 use std::rc::Rc;
 
 use crate::support::{Changelog, changelog_record, context, empty, spec};
-use millstream_state::{RecordBuffer, StateError, StoreIndex, StoreKind, TaskState};
+use millstream_state::{
+    StateError, StoreKind,
+    internal::{RecordBuffer, StoreIndex, TaskState},
+};
 
 const GRACE_MS: i64 = 10;
 

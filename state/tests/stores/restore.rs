@@ -5,7 +5,10 @@ use std::rc::Rc;
 use crate::support::{
     Changelog, STORE, cached_key_value, changelog_record, context, empty, key_value, sessions, spec, windows,
 };
-use millstream_state::{MemoryDisk, StateEngine, StoreBackend, StoreKind, StoreSpec, TaskState};
+use millstream_state::{
+    StateEngine, StoreBackend, StoreKind, StoreSpec,
+    internal::{MemoryDisk, TaskState},
+};
 
 fn open(spec: StoreSpec, changelog: &Rc<Changelog>, cache_bytes: usize) -> TaskState {
     TaskState::new(empty(spec), Rc::clone(changelog) as Rc<_>, cache_bytes)
@@ -317,7 +320,7 @@ fn a_restoration_beyond_its_memory_survives_crashes_a_full_disk_and_a_lost_scrat
         let key = (offset * 7_919 % 20_011).to_string().into_bytes();
         (key, (offset % 5 > 0).then(|| format!("{offset:0200}").into_bytes()))
     };
-    let restore = |database: &mut millstream_state::TaskDatabase, until: i64| {
+    let restore = |database: &mut millstream_state::internal::TaskDatabase, until: i64| {
         for start in (database.offset(STORE).unwrap_or(0)..until).step_by(BATCH as usize) {
             let rows = Vec::from_iter((start..start + BATCH).map(row));
             let records = rows

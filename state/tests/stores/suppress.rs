@@ -2,7 +2,10 @@
 use std::rc::Rc;
 
 use crate::support::{Changelog, changelog_record, context, empty, spec};
-use millstream_state::{BufferTotals, StateError, StoreIndex, StoreKind, SuppressBuffer, TaskState};
+use millstream_state::{
+    StateError, StoreKind,
+    internal::{BufferTotals, StoreIndex, SuppressBuffer, TaskState},
+};
 
 fn open(changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<SuppressBuffer>), StateError> {
     let database = empty(spec("buffer", StoreKind::Suppress));

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use millstream_state::{
-    KeyValueStore, MemoryDisk, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskOptions, TaskState,
+    StateEngine, StoreKind, StoreSpec,
+    internal::{KeyValueStore, MemoryDisk, StoreIndex, TaskDatabase, TaskOptions, TaskState},
 };
 
 use crate::support::{Changelog, STORE, cached_key_value, context, key_value, random::Rng, spec};

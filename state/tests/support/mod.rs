@@ -13,8 +13,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use millstream_state::{
-    ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, RecordContext, Result, StateEngine, StoreBackend,
-    StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState,
+    Headers, Result, StateEngine, StoreBackend, StoreKind, StoreSpec,
+    internal::{ChangeLogger, ChangelogRecord, LoggedHeaders, RecordContext, StoreIndex, TaskDatabase, TaskState},
 };
 
 pub const STORE: StoreIndex = StoreIndex(0);

@@ -1,6 +1,6 @@
 //! Sources and sinks that are added, removed or renamed.
 
-use millstream::dsl::topology::manifest;
+use millstream::internal::dsl::manifest;
 
 use super::*;
 

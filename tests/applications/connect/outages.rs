@@ -2,11 +2,11 @@
 
 use std::sync::Mutex;
 
-use millstream::cluster::{
-    ClusterError, ErrorClass, codes,
-    memory::{
-        RequestKind,
-        transport::{self, Connection, Delivery, Network},
+use millstream::{
+    cluster::{ClusterError, ErrorClass, memory::RequestKind},
+    internal::{
+        cluster::codes,
+        memory::transport::{self, Connection, Delivery, Network},
     },
 };
 

@@ -1,7 +1,8 @@
 //! Tests how sources deduplicate redelivered messages, handle invalid messages and apply back-pressure.
 
 use millstream::{
-    cluster::{Cluster, NoopWaker, ProducerConfig, Step, memory::RequestKind},
+    cluster::{Cluster, memory::RequestKind},
+    internal::cluster::{NoopWaker, ProducerConfig, Step},
     partition_of,
 };
 

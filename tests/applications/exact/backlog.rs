@@ -82,6 +82,6 @@ pub(super) async fn on_cluster(topology: &Topology, input: &Input, output: &str)
 
 /// Returns the number of repartition topics.
 pub(super) fn internal_topics(topology: &Topology) -> usize {
-    let sources = topology.source_topics();
+    let sources = topology.plan().source_topics();
     sources.iter().filter(|source| source.serdes.is_none()).count()
 }

@@ -6,10 +6,8 @@ use std::{
 };
 
 use millstream::{
-    cluster::{
-        Admin, ClassicMember, Cluster, Consumer, ConsumerConfig, GroupAdmin, GroupClient, Isolation, Producer,
-        ProducerConfig, Result, TopicInfo, TopicPartition, Waker, memory::RequestKind,
-    },
+    cluster::{Admin, Cluster, GroupAdmin, Isolation, Result, TopicInfo, TopicPartition, memory::RequestKind},
+    internal::cluster::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
     prelude::*,
 };
 

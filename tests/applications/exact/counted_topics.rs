@@ -2,9 +2,9 @@
 use millstream::{
     ErrorKind, TopologyChanges,
     dsl::serde::{Serde, SerdeError},
+    internal::unstamped,
     prelude::*,
     testing::Simulator,
-    unstamped,
 };
 
 use super::{

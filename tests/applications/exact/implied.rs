@@ -125,7 +125,7 @@ fn a_topology_that_keeps_its_keys_gets_no_topic_or_lane_and_keeps_its_cache() {
         builder.build().unwrap()
     });
     assert_eq!(compatible.describe(), exact.describe());
-    assert!(exact.order_plan().lanes.is_empty() && exact.all_stores().all(|store| store.spec.caching));
+    assert!(exact.plan().order_plan().lanes.is_empty() && exact.all_stores().all(|store| store.spec.caching));
     assert!(!compatible.manifest().contains("exact") && exact.manifest().contains(r#""exact":true"#));
 }
 

@@ -78,7 +78,7 @@ async fn merged_topics_with_different_partition_counts_need_a_repartition_before
         b.accept(Risk::OutputOrder);
         merged(b).to("out");
     });
-    assert!(accepted.keyed_inputs().is_empty());
+    assert!(accepted.plan().keyed_inputs().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

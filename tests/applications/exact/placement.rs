@@ -2,8 +2,10 @@
 
 use millstream::{
     ErrorKind,
-    cluster::{ProducerRecord, Sent, Step},
-    dsl::engine::{murmur2, partition_of_hash},
+    internal::{
+        cluster::{ProducerRecord, Sent, Step},
+        dsl::{murmur2, partition_of_hash},
+    },
     prelude::*,
     replay::{MemoryInput, MemoryOutput, Replay, Row},
 };
@@ -155,7 +157,7 @@ fn only_exact_sources_that_reach_a_store_are_checked() {
         joined.merge(&builder.stream::<String, i64>("stateless")).to("out");
         let topology = builder.build().unwrap();
         assert_eq!(
-            Vec::from_iter(topology.placed_inputs().map(|input| &**input.topic.name())),
+            Vec::from_iter(topology.plan().placed_inputs().map(|input| &**input.topic.name())),
             expected
         );
     }
@@ -168,7 +170,7 @@ fn a_source_that_is_merged_into_an_output_is_checked() {
         builder.stream(source()).merge(&repartitioned).to("out");
         builder.stream(Source::topic("alone")).to("copy");
     });
-    let checked = Vec::from_iter(topology.placed_inputs().map(|input| &**input.topic.name()));
+    let checked = Vec::from_iter(topology.plan().placed_inputs().map(|input| &**input.topic.name()));
     assert_eq!(checked, ["in"]);
 }
 

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use millstream::{
-    cluster::{
-        self, Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Isolation,
-        Producer, ProducerConfig, Waker, classic::ClassicMember, memory::RequestKind,
+    cluster::{self, Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Isolation, memory::RequestKind},
+    internal::cluster::{
+        Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker, classic::ClassicMember,
     },
     prelude::*,
 };

@@ -9,7 +9,7 @@ use std::{
 
 use millstream::{
     cluster::{Isolation, TopicPartition},
-    is_marker,
+    internal::is_marker,
     prelude::*,
     testing::{Faults, Run, Simulator},
 };

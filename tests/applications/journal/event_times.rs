@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use millstream::versions::InDoubt;
-use millstream_core::task::order::version::VersionMarks;
+use millstream_core::internal::task::order::version::VersionMarks;
 
 use super::*;
 use crate::support::drain;

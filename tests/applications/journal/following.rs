@@ -5,8 +5,9 @@ use std::sync::{
 };
 
 use millstream::{
+    internal::versions::Withheld,
     replay::{JournalInput, MemoryInput, MemoryOutput, Replay},
-    versions::{Correction, internal::Withheld},
+    versions::Correction,
 };
 
 use super::*;

@@ -1,5 +1,5 @@
 //! Followers and promotions that would not be exact.
-use millstream::versions::internal;
+use millstream::internal::versions;
 
 use super::*;
 use crate::support::{drain, error_of};
@@ -87,7 +87,7 @@ async fn a_follower_that_lags_is_refused_and_excludes_another_promotion_meanwhil
     site.pay("a", "1", 1).await;
     let second = async {
         site.until("the request", || {
-            internal::service(&site.cluster, "v1").unwrap().switch.is_some()
+            versions::service(&site.cluster, "v1").unwrap().switch.is_some()
         })
         .await;
         (site.try_promote(Promotion::of("v3")).await, site.pay("a", "2", 1).await)
@@ -102,10 +102,10 @@ async fn a_follower_that_lags_is_refused_and_excludes_another_promotion_meanwhil
         "does not follow the live version",
     );
     assert_says(
-        &internal::retire(&site.cluster, "v1").unwrap_err().to_string(),
+        &versions::retire(&site.cluster, "v1").unwrap_err().to_string(),
         "v2 follows v1",
     );
-    internal::retire(&site.cluster, "v2").unwrap();
+    versions::retire(&site.cluster, "v2").unwrap();
     assert_says(&error_of(&slow).await.to_string(), "v2 is retired");
 }
 

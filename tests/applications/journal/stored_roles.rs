@@ -1,5 +1,5 @@
 //! The versions topic: its size, and the records of release 06cfba37.
-use millstream::versions::internal;
+use millstream::internal::versions;
 use serde_json::Value;
 
 use super::{
@@ -12,7 +12,7 @@ const TOPIC: &str = "v1-millstream-versions";
 
 /// Appends the record of the service with a change.
 fn rewrite(site: &Site, change: impl FnOnce(&mut Value)) {
-    let mut service = internal::service(&site.cluster, "v1").unwrap();
+    let mut service = versions::service(&site.cluster, "v1").unwrap();
     service.generation += 1;
     let mut json = serde_json::to_value(service).unwrap();
     change(&mut json);
@@ -71,24 +71,24 @@ async fn retiring_a_version_deletes_no_record_and_keeps_only_recent_ids() {
     );
     site.promote("v2").await;
     drain(old).await;
-    internal::retire(&site.cluster, "v1").unwrap();
+    versions::retire(&site.cluster, "v1").unwrap();
     for id in (0..20).map(|n| format!("trial-{n}")) {
         rewrite(&site, |json| json["versions"][&id] = json["versions"]["v2"].clone());
         let (own, service) = (
-            internal::versions_topic(&id),
-            internal::service(&site.cluster, "v1").unwrap(),
+            versions::versions_topic(&id),
+            versions::service(&site.cluster, "v1").unwrap(),
         );
         site.cluster.create_topic(&own, 1, &[]).unwrap();
         let record = [(String::new(), serde_json::to_string(&service).unwrap())];
         site.cluster.write(&own, StringSerde, StringSerde, record).unwrap();
-        internal::retire(&site.cluster, &id).unwrap();
+        versions::retire(&site.cluster, &id).unwrap();
     }
     assert_eq!(bounds(&site.cluster, TOPIC, Isolation::ReadUncommitted)[0].0, 0);
     let recent = (12..20)
         .map(|n| format!("trial-{n}"))
         .chain(["v1", "v2"].map(String::from));
     assert!(
-        internal::service(&site.cluster, "v2")
+        versions::service(&site.cluster, "v2")
             .unwrap()
             .versions
             .into_keys()

@@ -3,8 +3,9 @@ use std::sync::{Arc, Mutex};
 
 use millstream::{
     connect::{ConnectError, Sink, SinkPartition, SinkRecord, SinkWriter},
+    internal::versions,
     replay::MemoryInput,
-    versions::{Correction, internal},
+    versions::Correction,
 };
 
 use super::*;
@@ -118,7 +119,7 @@ async fn a_rollback_deletes_no_row_from_before_the_journal() {
     site.expire("decisions");
     let (old, _new) = (up(site.v(1)).await, up(site.v(2)).await);
     site.promote("v2").await;
-    let outcome = internal::service(&site.cluster, "v1").unwrap().outcome.unwrap();
+    let outcome = versions::service(&site.cluster, "v1").unwrap().outcome.unwrap();
     assert_eq!(outcome.rows["decisions"].irreversible, 2);
     site.promote("v1").await;
     site.write("payments", [("a", 1, now_ms())]);
@@ -328,7 +329,7 @@ async fn a_table_that_is_compared_on_disk_under_traffic_gets_only_the_difference
     let expected = (0..3_000).map(|n| (n.to_string(), n + i64::from(n % 100 == 0)));
     assert_eq!(site.table(), expected.collect());
     let overwritten = site.read("table").iter().filter(|(_, value)| *value < 0).count();
-    let outcome = internal::service(&site.cluster, "v1").unwrap().outcome.unwrap();
+    let outcome = versions::service(&site.cluster, "v1").unwrap().outcome.unwrap();
     assert!(overwritten > 0);
     assert_eq!(outcome.rows["table"].written as usize, 30 + overwritten);
     assert_eq!(written(&site, "table"), 3_030 + 2 * overwritten);

@@ -5,9 +5,11 @@ use std::{
     time::Duration,
 };
 
-use millstream::cluster::{
-    Admin, ClassicMember, Consumer, ConsumerConfig, Fetched, GroupAdmin, GroupClient, Producer, ProducerConfig, Result,
-    StartOffset, TopicId, TopicInfo, Waker,
+use millstream::{
+    cluster::{Admin, GroupAdmin, Result, StartOffset, TopicId, TopicInfo},
+    internal::cluster::{
+        ClassicMember, Consumer, ConsumerConfig, Fetched, GroupClient, Producer, ProducerConfig, Waker,
+    },
 };
 
 use super::{

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use millstream::{cluster::Throttling, prelude::*, versions::Promotion};
+use millstream::{internal::cluster::Throttling, prelude::*, versions::Promotion};
 use restricted::{BLIND, FIXED, FREE, Restricted, Rules, SERVERLESS};
 use tempfile::{TempDir, tempdir};
 use tokio::sync::{RwLock, RwLockWriteGuard};

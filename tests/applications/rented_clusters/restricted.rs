@@ -4,8 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use millstream::{
     cluster::{
-        self, Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient, Isolation,
-        Producer, ProducerConfig, Throttling, TopicId, TopicInfo, TopicPartition, Waker, classic::ClassicMember,
+        self, Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Isolation, TopicId, TopicInfo, TopicPartition,
+    },
+    internal::cluster::{
+        Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Throttling, Waker, classic::ClassicMember,
     },
     prelude::MemoryCluster,
 };

@@ -3,7 +3,7 @@
 
 use millstream::{
     TopologyChanges,
-    dsl::topology::manifest::{Manifest, compare},
+    internal::dsl::manifest::{Manifest, compare},
 };
 
 use super::*;

@@ -6,10 +6,8 @@ use std::sync::{
 };
 
 use millstream::{
-    cluster::{
-        Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
-        Producer, ProducerConfig, Result, Waker,
-    },
+    cluster::{Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Result},
+    internal::cluster::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
     prelude::*,
 };
 

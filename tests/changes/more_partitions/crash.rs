@@ -5,10 +5,8 @@ use std::sync::{
 };
 
 use millstream::{
-    cluster::memory::{
-        RequestKind,
-        transport::{Connection, Delivery, Message, Network},
-    },
+    cluster::memory::RequestKind,
+    internal::memory::transport::{Connection, Delivery, Message, Network},
     prelude::*,
 };
 

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use millstream::{
-    cluster::{Producer, ProducerRecord, Sent, StartOffset, Step},
+    cluster::StartOffset,
+    internal::cluster::{Producer, ProducerRecord, Sent, Step},
     prelude::*,
 };
 

@@ -8,10 +8,8 @@ use std::{
 };
 
 use millstream::{
-    cluster::memory::{
-        RequestKind,
-        transport::{Connection, Delivery, Message, Network},
-    },
+    cluster::memory::RequestKind,
+    internal::memory::transport::{Connection, Delivery, Message, Network},
     prelude::*,
 };
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use millstream::{
-    cluster::{Cluster, OffsetToCommit, TopicPartition, codes},
+    cluster::{Cluster, OffsetToCommit, TopicPartition},
+    internal::cluster::codes,
     prelude::*,
 };
 

@@ -4,9 +4,12 @@
 use super::Finding;
 use super::files::File;
 
-const TRAITS: [&str; 3] = [
+const TRAITS: [&str; 6] = [
     "client/cluster/src/lib.rs",
-    "client/cluster/src/classic.rs",
+    "client/cluster/src/internal/classic.rs",
+    "client/cluster/src/internal/consumer.rs",
+    "client/cluster/src/internal/group.rs",
+    "client/cluster/src/internal/producer.rs",
     "client/cluster/src/group_admin.rs",
 ];
 const SUITE: &str = "integration-tests/src/behaviour/";

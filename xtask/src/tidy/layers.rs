@@ -17,15 +17,15 @@ const LAYER_ORDERS: [(&str, &str); 7] = [
     ),
     (
         "dsl/src/",
-        "testing driver grouped operators options table stream processor store topology engine serde window fnv mutants",
+        "internal testing driver grouped operators options table stream processor store topology engine serde window fnv mutants",
     ),
     (
         "state/src/",
-        "decoders task instance stores rows database format spec headers error test_random",
+        "internal decoders task instance stores rows database format spec headers error test_random",
     ),
     (
         "src/",
-        "manual testing http streams handle versions queries client replay runtime metrics hosting connect config application_scope clock cluster",
+        "manual internal testing http streams handle versions queries client replay runtime metrics hosting connect config application_scope clock cluster dsl state",
     ),
     (
         "src/runtime/",

@@ -59,6 +59,26 @@ fn check_file(file: &File) -> Vec<Finding> {
                 );
             }
         }
+        if line.contains("#[deprecated") {
+            report(
+                number,
+                "remove the item instead, and put the upgrade step into the changelog",
+            );
+        }
+        // Hidden methods are indented. An exported macro cannot be in a module.
+        let item = || {
+            code.lines()
+                .skip(number)
+                .find(|line| !line.starts_with("#["))
+                .unwrap_or_default()
+        };
+        if line == "#[doc(hidden)]"
+            && !["pub mod internal", "macro_rules!"]
+                .iter()
+                .any(|own| item().starts_with(own))
+        {
+            report(number, "export a hidden item from the crate's module `internal`");
+        }
         if line.contains("#[ignore") {
             report(number, "tests must not be ignored");
         }

@@ -6,9 +6,9 @@ use std::{
 };
 
 use millstream::{
-    cluster::{
-        Cluster, ConsumerConfig, Fetched, GroupIdentity, Isolation, OffsetToCommit, Producer, ProducerConfig,
-        ProducerRecord, RecordBatch, Sent, StartOffset, Step, TopicPartition,
+    cluster::{Cluster, Isolation, OffsetToCommit, StartOffset, TopicPartition},
+    internal::cluster::{
+        ConsumerConfig, Fetched, GroupIdentity, Producer, ProducerConfig, ProducerRecord, RecordBatch, Sent, Step,
     },
     prelude::*,
 };

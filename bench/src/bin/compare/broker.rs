@@ -8,7 +8,8 @@ use std::{
 };
 
 use millstream::{
-    cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, TopicPartition, Waker},
+    cluster::{Admin, Cluster, Isolation, TopicPartition},
+    internal::cluster::{GroupClient, GroupRequest, GroupResponse, Waker},
     prelude::*,
 };
 use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
@@ -196,7 +197,7 @@ impl Broker {
                 .cluster
                 .read::<Option<Vec<u8>>, Option<Vec<u8>>>(topic, raw(), raw())?
             {
-                let name = if millstream::is_marker(value.as_deref()) {
+                let name = if millstream::internal::is_marker(value.as_deref()) {
                     "markers"
                 } else {
                     &topic[job.id.len() + 1..]

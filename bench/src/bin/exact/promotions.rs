@@ -6,11 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use millstream::{
-    dsl::topology::Risk,
-    prelude::*,
-    versions::{Promotion, internal},
-};
+use millstream::{dsl::topology::Risk, internal::versions, prelude::*, versions::Promotion};
 use millstream_bench::{
     digest::{Digest, Output},
     input::random,
@@ -167,7 +163,7 @@ impl Service {
         let (promotion, start) = (Promotion::of(next.id.as_str()).timeout(LIMIT), Instant::now());
         let pause = runtime.block_on(self.caller.pause(harness.cluster.clone(), promotion, INTERVAL))?;
         let times = [pause, start.elapsed() - 2 * Caller::MARGIN].map(|time| time.as_secs_f64());
-        let outcome = internal::service(&harness.cluster, &next.id)?.outcome;
+        let outcome = versions::service(&harness.cluster, &next.id)?.outcome;
         let counts = outcome.and_then(|outcome| outcome.rows.get(&self.table).copied());
         let changed = self.rows.unsigned_abs().div_ceil(CHANGED.unsigned_abs());
         if counts.is_none_or(|counts| (counts.written, counts.deleted, counts.left) != (changed, 0, 0)) {

@@ -6,9 +6,12 @@ use kafka_protocol::messages::{
     DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
 };
 use millstream_cluster::{
-    ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, OffsetToCommit,
-    Result, TopicPartition,
-    codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSUPPORTED_VERSION},
+    ErrorClass, GroupAdmin, GroupDescription, GroupKind, GroupMember, GroupMembers, OffsetToCommit, Result,
+    TopicPartition,
+    internal::{
+        GroupIdentity,
+        codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSUPPORTED_VERSION},
+    },
 };
 
 use super::{WireAdmin, topic_configs};

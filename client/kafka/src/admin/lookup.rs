@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use millstream_cluster::{ClusterError, Isolation, Result, TopicId, TopicPartition, Waker};
+use millstream_cluster::{ClusterError, Isolation, Result, TopicId, TopicPartition, internal::Waker};
 use tokio::sync::{Mutex, oneshot};
 
 use super::{LATEST, LIST_OFFSETS, by_leader, topic_ids};

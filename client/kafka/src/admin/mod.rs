@@ -26,7 +26,8 @@ use kafka_protocol::{
     protocol::StrBytes,
 };
 use millstream_cluster::{
-    Admin, ErrorClass, Isolation, Result, Throttling, TopicId, TopicInfo, TopicPartition, codes::*,
+    Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition,
+    internal::{Throttling, codes::*},
 };
 use tokio::sync::Mutex;
 

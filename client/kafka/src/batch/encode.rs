@@ -2,7 +2,7 @@
 //!
 //! A batch is finished in two steps. *Sealing* compresses its records and fills in most of the header. *Stamping*
 //! ([`stamp`]) adds the producer ID, the sequence number and the checksum, which are not known until the batch is sent.
-use millstream_cluster::{Headers, ProducerRecord};
+use millstream_cluster::{Headers, internal::ProducerRecord};
 
 use super::{
     compression::{Codec, Compressor},

@@ -2,7 +2,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use millstream_cluster::RecordBatch;
+use millstream_cluster::internal::RecordBatch;
 use millstream_record::{RawHeaders, RawRecord};
 
 use super::{

@@ -1,5 +1,8 @@
 //! Computes the size of a record as a broker measures it.
-use millstream_cluster::{ClusterError, ProducerRecord, RecordSize, Result};
+use millstream_cluster::{
+    ClusterError, Result,
+    internal::{ProducerRecord, RecordSize},
+};
 
 use super::{
     compression::{Codec, Compressor},
@@ -7,7 +10,7 @@ use super::{
     header::HEADER_BYTES,
 };
 
-/// Implements [`Producer::measure`](millstream_cluster::Producer::measure) for the clients of real brokers.
+/// Implements [`Producer::measure`](millstream_cluster::internal::Producer::measure) for the clients of real brokers.
 pub(crate) struct RecordSizer {
     request_bytes: usize,
     codec: Codec,

@@ -1,6 +1,6 @@
 //! Tests batch decoding, with batches from the Java client and with corrupt ones.
 use bytes::{BufMut, Bytes};
-use millstream_cluster::RecordBatch;
+use millstream_cluster::internal::RecordBatch;
 use millstream_record::{Headers, RawRecord};
 
 use super::{

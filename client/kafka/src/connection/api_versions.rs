@@ -2,7 +2,7 @@
 use std::collections::HashMap;
 
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
-use millstream_cluster::{Result, codes::UNSUPPORTED_VERSION};
+use millstream_cluster::{Result, internal::codes::UNSUPPORTED_VERSION};
 
 use super::errors::fatal;
 

@@ -2,7 +2,10 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
-use millstream_cluster::{ClusterError, ErrorClass, codes::*, log_throttle};
+use millstream_cluster::{
+    ClusterError, ErrorClass,
+    internal::{codes::*, log_throttle},
+};
 
 /// How long an unexpected error is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use std::sync::{
 use kafka_protocol::messages::MetadataResponse;
 use millstream_cluster::{
     Result,
-    codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED},
+    internal::codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED},
 };
 
 use super::{codes, errors::retry};

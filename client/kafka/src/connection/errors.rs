@@ -1,5 +1,5 @@
 //! Connection errors. The error code shows whether the request may have taken effect.
-use millstream_cluster::{ClusterError, ErrorClass, codes::MALFORMED};
+use millstream_cluster::{ClusterError, ErrorClass, internal::codes::MALFORMED};
 
 pub(crate) fn retry(code: i32, message: String) -> ClusterError {
     ClusterError::new(ErrorClass::Retry, code, message)

@@ -4,7 +4,7 @@ use kafka_protocol::{
     messages::RequestHeader,
     protocol::{Encodable, HeaderVersion, StrBytes},
 };
-use millstream_cluster::{Result, codes::MESSAGE_TOO_LARGE};
+use millstream_cluster::{Result, internal::codes::MESSAGE_TOO_LARGE};
 
 use super::{Request, errors::fatal};
 

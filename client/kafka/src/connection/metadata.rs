@@ -8,7 +8,7 @@ use kafka_protocol::{
     },
     protocol::StrBytes,
 };
-use millstream_cluster::codes::UNKNOWN_TOPIC_OR_PARTITION;
+use millstream_cluster::internal::codes::UNKNOWN_TOPIC_OR_PARTITION;
 use rustc_hash::FxHashMap;
 use uuid::Uuid;
 

@@ -10,8 +10,11 @@ use kafka_protocol::{
     protocol::{Decodable, StrBytes},
 };
 use millstream_cluster::{
-    ClusterError, Result, Throttling,
-    codes::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, UNSUPPORTED_VERSION},
+    ClusterError, Result,
+    internal::{
+        Throttling,
+        codes::{AUTHENTICATION, LOST, NOT_SENT, TIMED_OUT, TLS, UNSUPPORTED_VERSION},
+    },
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ApiKey;
-use millstream_cluster::{Throttling, log_throttle};
+use millstream_cluster::internal::{Throttling, log_throttle};
 
 /// A longer throttle time is taken for a fault of the broker.
 const MAX_DELAY: Duration = Duration::from_secs(600);

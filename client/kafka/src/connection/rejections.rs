@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use millstream_cluster::{
     ClusterError, ErrorClass,
-    codes::{AUTHENTICATION, NOT_SENT, TLS},
-    log_throttle,
+    internal::{
+        codes::{AUTHENTICATION, NOT_SENT, TLS},
+        log_throttle,
+    },
 };
 use rustc_hash::FxHashMap;
 

@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use millstream_cluster::{Result, Throttling};
+use millstream_cluster::{Result, internal::Throttling};
 use tokio::sync::Semaphore;
 
 #[cfg(feature = "kerberos")]

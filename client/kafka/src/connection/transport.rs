@@ -8,7 +8,7 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use millstream_cluster as cluster;
-use millstream_cluster::codes::{NOT_SENT, TLS};
+use millstream_cluster::internal::codes::{NOT_SENT, TLS};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},

@@ -5,7 +5,7 @@ use kafka_protocol::{
     ResponseError::{self, *},
     messages::list_offsets_response::ListOffsetsPartitionResponse,
 };
-use millstream_cluster::{ErrorClass, Isolation, ReadFailures};
+use millstream_cluster::{ErrorClass, Isolation, internal::ReadFailures};
 use uuid::Uuid;
 
 use self::Action::{Fail, OutOfRange, Refresh, Retry};

@@ -1,5 +1,5 @@
 //! Classifies partition errors and builds the consumer's error messages.
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, internal::codes::*};
 
 use crate::{batch::Corruption, connection::codes::name};
 

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::{messages::FetchRequest, protocol::StrBytes};
-use millstream_cluster::{ClusterError, TopicPartition, codes::UNKNOWN_TOPIC_OR_PARTITION};
+use millstream_cluster::{ClusterError, TopicPartition, internal::codes::UNKNOWN_TOPIC_OR_PARTITION};
 
 use super::{
     NativeConsumer, RequestTag,

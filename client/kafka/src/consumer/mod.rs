@@ -24,8 +24,8 @@ use std::{
 };
 
 use millstream_cluster::{
-    Admin, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, REPORT_INTERVAL, ReadFailures,
-    Result, StartOffset, TopicId, TopicPartition, Waker,
+    Admin, ClusterError, ErrorClass, Isolation, Result, StartOffset, TopicId, TopicPartition,
+    internal::{Consumer, ConsumerConfig, Fetched, REPORT_INTERVAL, ReadFailures, Waker},
 };
 use rustc_hash::FxHashMap;
 

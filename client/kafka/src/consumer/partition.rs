@@ -6,8 +6,8 @@ use std::{
 
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use millstream_cluster::{
-    ClusterError, Fetched, Isolation, ReadFailures, Result, StartOffset, TopicId, TopicPartition,
-    codes::UNKNOWN_TOPIC_OR_PARTITION, log_throttle,
+    ClusterError, Isolation, Result, StartOffset, TopicId, TopicPartition,
+    internal::{Fetched, ReadFailures, codes::UNKNOWN_TOPIC_OR_PARTITION, log_throttle},
 };
 
 use super::{

@@ -9,7 +9,7 @@ use kafka_protocol::{
     },
     protocol::{Encodable, StrBytes},
 };
-use millstream_cluster::{ClusterError, ErrorClass, Fetched, Isolation, TopicId, TopicPartition};
+use millstream_cluster::{ClusterError, ErrorClass, Isolation, TopicId, TopicPartition, internal::Fetched};
 use uuid::Uuid;
 
 use super::{

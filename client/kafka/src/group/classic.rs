@@ -10,8 +10,11 @@ use std::{
 };
 
 use millstream_cluster::{
-    ClassicMember, Result, Waker,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse},
+    Result,
+    internal::{
+        ClassicMember, Waker,
+        classic::{ClassicIdentity, ClassicRequest, ClassicResponse},
+    },
 };
 use tokio::{select, sync::mpsc, time::timeout};
 

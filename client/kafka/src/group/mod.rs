@@ -12,9 +12,11 @@ use std::{
 };
 
 use millstream_cluster::{
-    ClusterError, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, QueryEndpoint,
-    RequestId, Result, Waker,
-    codes::{TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION},
+    ClusterError, QueryEndpoint, Result,
+    internal::{
+        GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, RequestId, Waker,
+        codes::{TOPIC_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION},
+    },
 };
 use tokio::sync::mpsc;
 

@@ -16,7 +16,7 @@ use std::{
     time::Instant,
 };
 
-use millstream_cluster::{ClusterError, Throttling};
+use millstream_cluster::{ClusterError, internal::Throttling};
 
 pub(crate) use super::control::CoordinatorType;
 use super::{
@@ -53,7 +53,7 @@ pub(crate) struct BrokerResponse<T> {
 
 /// Wakes the owning thread, and records that this client caused the wake-up.
 struct Notifier {
-    thread: Arc<dyn millstream_cluster::Waker>,
+    thread: Arc<dyn millstream_cluster::internal::Waker>,
     notified: AtomicBool,
 }
 
@@ -81,7 +81,11 @@ pub(crate) struct Brokers<T> {
 
 impl<T> Brokers<T> {
     /// Creates the client's view. Connections are opened on demand.
-    pub(crate) fn new(shared: Arc<Shared>, client_id: &str, waker: Arc<dyn millstream_cluster::Waker>) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        client_id: &str,
+        waker: Arc<dyn millstream_cluster::internal::Waker>,
+    ) -> Self {
         let notifier = Arc::new(Notifier {
             thread: waker,
             notified: AtomicBool::new(true),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kafka_protocol::{messages::ResponseHeader, protocol::Decodable};
 use millstream_cluster::{
     ClusterError, Result,
-    codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT},
+    internal::codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT},
 };
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use kafka_protocol::{messages::MetadataResponse, protocol::Decodable};
-use millstream_cluster::{ClusterError, ErrorClass, Result, codes::UNKNOWN_SERVER_ERROR};
+use millstream_cluster::{ClusterError, ErrorClass, Result, internal::codes::UNKNOWN_SERVER_ERROR};
 
 use super::{
     channel::Response,

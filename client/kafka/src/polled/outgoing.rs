@@ -8,7 +8,7 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::protocol::{Encodable, StrBytes};
-use millstream_cluster::{Result, codes::MESSAGE_TOO_LARGE};
+use millstream_cluster::{Result, internal::codes::MESSAGE_TOO_LARGE};
 use tokio::io::AsyncWrite;
 
 use crate::connection::{Frame, errors::fatal, frame};

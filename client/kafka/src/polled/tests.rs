@@ -19,7 +19,7 @@ use kafka_protocol::{
     },
     protocol::{Encodable, StrBytes},
 };
-use millstream_cluster::{
+use millstream_cluster::internal::{
     Waker,
     codes::{LOST, NOT_SENT, TIMED_OUT},
 };

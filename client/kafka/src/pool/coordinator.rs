@@ -1,7 +1,7 @@
 //! Finds and connects to a group coordinator, and finds it again when it moves.
 use millstream_cluster::{
     ClusterError, ErrorClass, Result,
-    codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNKNOWN_SERVER_ERROR},
+    internal::codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT, UNKNOWN_SERVER_ERROR},
 };
 use tokio::time::{Instant, sleep_until};
 

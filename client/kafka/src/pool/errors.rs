@@ -1,5 +1,5 @@
 //! Classifies the broker errors of group and admin requests, and builds their messages.
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, internal::codes::*};
 
 use crate::connection::{codes, errors::fatal};
 

@@ -5,7 +5,7 @@ pub(crate) mod errors;
 use std::collections::HashMap;
 
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
-use millstream_cluster::{Result, codes::NOT_SENT};
+use millstream_cluster::{Result, internal::codes::NOT_SENT};
 
 pub(crate) use crate::connection::Address;
 use crate::connection::{

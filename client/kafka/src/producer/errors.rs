@@ -1,5 +1,5 @@
 //! Classifies the broker errors of Produce and transaction requests.
-use millstream_cluster::{ErrorClass, codes::*};
+use millstream_cluster::{ErrorClass, internal::codes::*};
 
 use crate::connection::codes;
 

@@ -23,9 +23,12 @@ use drive::Tag;
 use errors::describe;
 use first_send_delay::FirstSendDelay;
 use millstream_cluster::{
-    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
-    RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
-    codes::{DELIVERY_TIMED_OUT, INVALID_TXN_STATE, MESSAGE_TOO_LARGE},
+    ClusterError, ErrorClass, OffsetToCommit, Result, TopicPartition,
+    internal::{
+        GroupIdentity, Producer, ProducerConfig, ProducerRecord, RecordSize, RefusedRecord, Sent, Step, TopicHandle,
+        Waker,
+        codes::{DELIVERY_TIMED_OUT, INVALID_TXN_STATE, MESSAGE_TOO_LARGE},
+    },
 };
 use rustc_hash::FxHashMap;
 pub(crate) use settings::Settings;

@@ -2,7 +2,10 @@
 //!
 //! After a rejection, the input is reprocessed and produces the same records again. To recognize them then, the caller
 //! needs a *fingerprint* (`RecordPrint`) of each record, which is computed from its key, value and timestamp.
-use millstream_cluster::{RecordPrint, RefusedRecord, TopicPartition};
+use millstream_cluster::{
+    TopicPartition,
+    internal::{RecordPrint, RefusedRecord},
+};
 
 use crate::batch::{
     decode::{NULL, record},
@@ -51,7 +54,7 @@ fn fingerprints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
 
 #[cfg(test)]
 mod tests {
-    use millstream_cluster::{RecordPrint, TopicPartition};
+    use millstream_cluster::{TopicPartition, internal::RecordPrint};
 
     use super::rejected_records;
     use crate::batch::{

@@ -13,7 +13,10 @@ use kafka_protocol::{
     },
     protocol::Decodable,
 };
-use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, codes::OPERATION_NOT_ATTEMPTED};
+use millstream_cluster::{
+    OffsetToCommit, Result,
+    internal::{GroupIdentity, codes::OPERATION_NOT_ATTEMPTED},
+};
 
 use super::{
     accumulator::{InFlightBatch, Reply},

@@ -3,9 +3,12 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ApiKey;
 use millstream_cluster::{
-    ClusterError, ErrorClass, Result, Step,
-    codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR},
-    failpoint::fail_point,
+    ClusterError, ErrorClass, Result,
+    internal::{
+        Step,
+        codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR},
+        failpoint::fail_point,
+    },
 };
 
 use super::{

@@ -11,8 +11,10 @@ use kafka_protocol::{
 };
 use millstream_cluster::{
     Result,
-    classic::{ClassicIdentity, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
-    codes::MEMBER_ID_REQUIRED,
+    internal::{
+        classic::{ClassicIdentity, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
+        codes::MEMBER_ID_REQUIRED,
+    },
 };
 
 use crate::{

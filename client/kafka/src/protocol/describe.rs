@@ -1,6 +1,9 @@
 //! StreamsGroupDescribe (key 89), version 0: the topology, members and assignments of a group.
 use bytes::{BufMut, Bytes, BytesMut};
-use millstream_cluster::{MemberDescription, SubtopologyDescription, TaskLists, TopicInfo, TopologyDescription};
+use millstream_cluster::{
+    TopicInfo,
+    internal::{MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription},
+};
 
 use super::{
     heartbeat::{flatten_tasks, get_tasks},

@@ -3,8 +3,10 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use millstream_cluster::{
-    CopartitionGroup, HeartbeatRequest, HeartbeatResponse, QueryEndpoint, SubtopologyDescription, TaskId, TaskLists,
-    TopicInfo, TopicPartition, TopologyDescription,
+    QueryEndpoint, TaskId, TopicInfo, TopicPartition,
+    internal::{
+        CopartitionGroup, HeartbeatRequest, HeartbeatResponse, SubtopologyDescription, TaskLists, TopologyDescription,
+    },
 };
 
 use super::primitives::{

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
     offset_fetch_response::{OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics},
 };
-use millstream_cluster::{GroupIdentity, OffsetToCommit, Result, TopicPartition};
+use millstream_cluster::{OffsetToCommit, Result, TopicPartition, internal::GroupIdentity};
 
 use crate::{
     connection::errors::malformed,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use kafka_protocol::protocol::StrBytes;
 use millstream_cluster::{
-    HeartbeatRequest, MemberDescription, QueryEndpoint, SubtopologyDescription, TaskId, TaskLists, TopicInfo,
-    TopicPartition, TopologyDescription,
+    QueryEndpoint, TaskId, TopicInfo, TopicPartition,
+    internal::{HeartbeatRequest, MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription},
 };
 
 use super::{

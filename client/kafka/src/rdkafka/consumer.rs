@@ -6,7 +6,8 @@
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
 use millstream_cluster::{
-    Consumer, ConsumerConfig, ErrorClass, Fetched, ReadFailures, Result, StartOffset, TopicId, TopicPartition, Waker,
+    ErrorClass, Result, StartOffset, TopicId, TopicPartition,
+    internal::{Consumer, ConsumerConfig, Fetched, ReadFailures, Waker},
 };
 use rustc_hash::FxHashMap;
 

@@ -1,6 +1,6 @@
 //! Collects delivery reports: the highest offset of each partition, the first failure, and records rejected for their
 //! content.
-use millstream_cluster::{ProducerRecord, RecordPrint, codes::MESSAGE_TOO_LARGE};
+use millstream_cluster::internal::{ProducerRecord, RecordPrint, codes::MESSAGE_TOO_LARGE};
 
 use crate::batch::encode::max_record_bytes;
 
@@ -142,7 +142,7 @@ impl Deliveries {
 
 #[cfg(test)]
 mod tests {
-    use millstream_cluster::{ProducerRecord, TopicHandle};
+    use millstream_cluster::internal::{ProducerRecord, TopicHandle};
 
     use super::Deliveries;
 

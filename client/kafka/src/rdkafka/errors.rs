@@ -1,5 +1,5 @@
 //! Classifies librdkafka's errors and builds their messages.
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
+use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, internal::codes::*};
 
 use super::ffi::RawError;
 use crate::connection::codes;

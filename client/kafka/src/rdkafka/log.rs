@@ -1,7 +1,7 @@
 //! Forwards librdkafka's log to `tracing`. Messages are throttled, because librdkafka repeats some of them ten times a
 //! second while a coordinator is unavailable.
 
-use millstream_cluster::log_throttle;
+use millstream_cluster::internal::log_throttle;
 
 /// Logs a message with the given syslog level.
 pub(super) fn forward(level: i32, facility: &str, message: &str) {

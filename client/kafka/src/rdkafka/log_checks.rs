@@ -17,8 +17,8 @@ use std::{
 };
 
 use millstream_cluster::{
-    ClusterError, ConsumerConfig, ErrorClass, Isolation, REPORT_INTERVAL, ReadFailures, Result, TopicId,
-    TopicPartition, Waker, codes::UNSUPPORTED_VERSION,
+    ClusterError, ErrorClass, Isolation, Result, TopicId, TopicPartition,
+    internal::{ConsumerConfig, REPORT_INTERVAL, ReadFailures, Waker, codes::UNSUPPORTED_VERSION},
 };
 use rustc_hash::FxHashMap;
 

@@ -14,7 +14,10 @@ mod settings;
 
 use std::sync::{Arc, atomic::AtomicUsize};
 
-use millstream_cluster::{Consumer, ConsumerConfig, Producer, ProducerConfig, Result, Throttling, Waker};
+use millstream_cluster::{
+    Result,
+    internal::{Consumer, ConsumerConfig, Producer, ProducerConfig, Throttling, Waker},
+};
 use settings::Properties;
 
 use crate::wire::WireClient;

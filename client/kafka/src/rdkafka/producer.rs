@@ -13,10 +13,13 @@ use std::{
 };
 
 use millstream_cluster::{
-    ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
-    RefusedRecord, Result, Sent, Step, Throttling, TopicHandle, TopicPartition, Waker,
-    codes::{INVALID_RECORD, TIMED_OUT},
-    failpoint::fail_point,
+    ClusterError, ErrorClass, OffsetToCommit, Result, TopicPartition,
+    internal::{
+        GroupIdentity, Producer, ProducerConfig, ProducerRecord, RecordSize, RefusedRecord, Sent, Step, Throttling,
+        TopicHandle, Waker,
+        codes::{INVALID_RECORD, TIMED_OUT},
+        failpoint::fail_point,
+    },
 };
 use rustc_hash::FxHashMap;
 

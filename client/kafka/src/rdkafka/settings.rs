@@ -1,5 +1,8 @@
 //! The librdkafka settings: defaults that users can override, and fixed values that they cannot.
-use millstream_cluster::{ClusterError, ConsumerConfig, Isolation, ProducerConfig};
+use millstream_cluster::{
+    ClusterError, Isolation,
+    internal::{ConsumerConfig, ProducerConfig},
+};
 
 use super::ffi::config_errors;
 use crate::connection::{errors::fatal, reserved::unprefixed_name};
@@ -199,7 +202,7 @@ pub(super) fn without_record_limit(settings: &[(String, String)], batch_limit: u
 
 #[cfg(test)]
 mod tests {
-    use millstream_cluster::{ConsumerConfig, Isolation};
+    use millstream_cluster::{Isolation, internal::ConsumerConfig};
 
     use super::{Properties, consumer, owned};
 

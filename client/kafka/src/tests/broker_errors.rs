@@ -2,7 +2,7 @@
 use kafka_protocol::messages::ApiKey;
 use millstream_cluster::{
     ErrorClass, Isolation,
-    classic::{ClassicIdentity, ClassicRequest},
+    internal::classic::{ClassicIdentity, ClassicRequest},
 };
 
 use super::{

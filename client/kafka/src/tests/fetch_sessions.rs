@@ -3,7 +3,8 @@ use std::{sync::Arc, time::Duration};
 
 use kafka_protocol::messages::{ApiKey, FetchRequest};
 use millstream_cluster::{
-    Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, NoopWaker, StartOffset, TopicPartition,
+    Cluster, ClusterError, Isolation, StartOffset, TopicPartition,
+    internal::{Consumer, ConsumerConfig, Fetched, NoopWaker},
 };
 use uuid::Uuid;
 

@@ -19,8 +19,10 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use millstream_cluster::{
-    Cluster, GroupClient, GroupIdentity, GroupRequest, NoopWaker, OffsetToCommit, Producer, ProducerConfig,
-    ProducerRecord, Result, Sent, Step, TopicPartition,
+    Cluster, OffsetToCommit, Result, TopicPartition,
+    internal::{
+        GroupClient, GroupIdentity, GroupRequest, NoopWaker, Producer, ProducerConfig, ProducerRecord, Sent, Step,
+    },
 };
 
 use crate::cluster::KafkaCluster;

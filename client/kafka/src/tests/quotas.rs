@@ -3,8 +3,11 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ApiKey;
 use millstream_cluster::{
-    Cluster, ErrorClass, GroupIdentity, GroupRequest, TopicInfo,
-    codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
+    Cluster, ErrorClass, TopicInfo,
+    internal::{
+        GroupIdentity, GroupRequest,
+        codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
+    },
 };
 
 use super::{

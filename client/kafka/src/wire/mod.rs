@@ -6,12 +6,15 @@ mod tests;
 
 use std::sync::Arc;
 
-use millstream_cluster::{Admin, ClassicMember, GroupAdmin, GroupClient, Result, Waker};
+use millstream_cluster::{
+    Admin, GroupAdmin, Result,
+    internal::{ClassicMember, GroupClient, Waker},
+};
 
 pub use crate::connection::Settings as WireConfig;
 use crate::{
     admin,
-    connection::{Properties, Shared, token::SaslTokens},
+    connection::Shared,
     group::{self, classic},
 };
 

@@ -17,9 +17,12 @@ use kafka_protocol::{
     protocol::{Encodable, StrBytes},
 };
 use millstream_cluster::{
-    ClassicMember, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, NoopWaker, Result,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
-    codes::{LOST, NOT_SENT},
+    ErrorClass, Result,
+    internal::{
+        ClassicMember, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, NoopWaker,
+        classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
+        codes::{LOST, NOT_SENT},
+    },
 };
 
 use super::{WireClient, WireConfig};

@@ -2,7 +2,7 @@
 //! keeps existing assignments where the balance allows.
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_cluster::{TaskId, TaskLists};
+use millstream_cluster::{TaskId, internal::TaskLists};
 
 /// A member and its previous assignment.
 pub(super) struct Candidate<'a> {

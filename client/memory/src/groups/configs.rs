@@ -1,7 +1,7 @@
 //! Per-group settings that override the cluster's.
 use std::collections::BTreeMap;
 
-use millstream_cluster::{Result, codes::INVALID_CONFIG};
+use millstream_cluster::{Result, internal::codes::INVALID_CONFIG};
 
 use super::Groups;
 use crate::{config::MemoryClusterConfig, errors::ToError};

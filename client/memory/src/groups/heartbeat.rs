@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    HeartbeatRequest, HeartbeatResponse, QueryEndpoint, Result, TaskLists, TopicInfo, TopologyDescription,
-    codes::*,
-    layout::{ASSIGNMENT_DELAYED, Layout, SHUTDOWN_APPLICATION, configure},
+    QueryEndpoint, Result, TopicInfo,
+    internal::{
+        HeartbeatRequest, HeartbeatResponse, TaskLists, TopologyDescription,
+        codes::*,
+        layout::{ASSIGNMENT_DELAYED, Layout, SHUTDOWN_APPLICATION, configure},
+    },
 };
 
 use super::{

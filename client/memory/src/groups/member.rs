@@ -1,7 +1,7 @@
 //! A member of a streams group: its assigned and revoking tasks, and their reconciliation with the target assignment.
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_cluster::{TaskId, TaskLists};
+use millstream_cluster::{TaskId, internal::TaskLists};
 
 /// Tasks with the epoch in which they were assigned.
 pub(super) type EpochTasks = BTreeMap<TaskId, i32>;

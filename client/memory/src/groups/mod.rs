@@ -11,8 +11,8 @@ mod validate;
 use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_cluster::{
-    ErrorClass, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, MemberDescription,
-    OffsetToCommit, Result, TopicPartition, Waker, codes::*,
+    ErrorClass, GroupDescription, GroupKind, GroupMember, GroupMembers, OffsetToCommit, Result, TopicPartition,
+    internal::{GroupIdentity, MemberDescription, Waker, codes::*},
 };
 
 use self::{classic::ClassicGroup, configs::GroupConfigs, offsets::Offsets, streams::StreamsGroup};

@@ -1,7 +1,7 @@
 //! A group's committed offsets, and the pending offsets of open transactions.
 use std::collections::{BTreeMap, BTreeSet};
 
-use millstream_cluster::{OffsetToCommit, Result, TopicPartition, codes::UNSTABLE_OFFSET_COMMIT};
+use millstream_cluster::{OffsetToCommit, Result, TopicPartition, internal::codes::UNSTABLE_OFFSET_COMMIT};
 
 use crate::errors::ToError;
 

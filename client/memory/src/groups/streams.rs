@@ -2,8 +2,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_cluster::{
-    GroupIdentity, OffsetToCommit, QueryEndpoint, Result, TaskId, TaskLists, TopicPartition, TopologyDescription,
-    codes::STALE_MEMBER_EPOCH, derivation::inputs,
+    OffsetToCommit, QueryEndpoint, Result, TaskId, TopicPartition,
+    internal::{GroupIdentity, TaskLists, TopologyDescription, codes::STALE_MEMBER_EPOCH, derivation::inputs},
 };
 
 use super::{member::Member, unknown_member};

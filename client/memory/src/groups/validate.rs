@@ -2,8 +2,11 @@
 use std::collections::BTreeSet;
 
 use millstream_cluster::{
-    HeartbeatRequest, Result, SubtopologyDescription, TopologyDescription,
-    codes::{INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, UNKNOWN_SERVER_ERROR},
+    Result,
+    internal::{
+        HeartbeatRequest, SubtopologyDescription, TopologyDescription,
+        codes::{INVALID_REQUEST, STREAMS_INVALID_TOPOLOGY, UNKNOWN_SERVER_ERROR},
+    },
 };
 
 use crate::{errors::ToError, topics::is_legal_name};

@@ -1,5 +1,5 @@
 //! Tests what retention and compaction delete, and what they must keep.
-use millstream_cluster::{Isolation, Step};
+use millstream_cluster::{Isolation, internal::Step};
 
 use super::{World, no_member, send};
 
@@ -102,7 +102,7 @@ fn compacted_topic_rejects_null_keys() {
     let world = World::with_topic(1, &[("cleanup.policy", "compact")]);
     let mut producer = world.producer(None);
     let topic = producer.topic("t").unwrap();
-    let record = millstream_cluster::ProducerRecord::new(topic, 0, None, Some(b"v"));
+    let record = millstream_cluster::internal::ProducerRecord::new(topic, 0, None, Some(b"v"));
     producer.send(&record).unwrap();
     let error = producer.serve().unwrap_err();
     assert_eq!(error.code, 87);

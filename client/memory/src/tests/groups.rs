@@ -2,8 +2,11 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    Cluster, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, Result,
-    SubtopologyDescription, TaskId, TaskLists, TopicInfo, TopologyDescription,
+    Cluster, Result, TaskId, TopicInfo,
+    internal::{
+        GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse, SubtopologyDescription,
+        TaskLists, TopologyDescription,
+    },
 };
 
 use super::World;

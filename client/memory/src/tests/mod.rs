@@ -15,8 +15,10 @@ use std::{
 };
 
 use millstream_cluster::{
-    Cluster, Consumer, ConsumerConfig, Fetched, GroupIdentity, Isolation, Producer, ProducerConfig, ProducerRecord,
-    StartOffset, Step, TopicPartition, Waker,
+    Cluster, Isolation, StartOffset, TopicPartition,
+    internal::{
+        Consumer, ConsumerConfig, Fetched, GroupIdentity, Producer, ProducerConfig, ProducerRecord, Step, Waker,
+    },
 };
 
 use crate::{

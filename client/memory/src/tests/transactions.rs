@@ -1,7 +1,10 @@
 //! Tests transaction timeouts, epochs, sequence numbers, pending offsets and wake-ups.
 use std::sync::Arc;
 
-use millstream_cluster::{Cluster, ErrorClass, GroupRequest, GroupResponse, Isolation, OffsetToCommit, Step};
+use millstream_cluster::{
+    Cluster, ErrorClass, Isolation, OffsetToCommit,
+    internal::{GroupRequest, GroupResponse, Step},
+};
 
 use super::{World, drain, no_member, partition, send};
 use crate::{
@@ -124,8 +127,12 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
     let produce = |producer_epoch: i16, sequence: i32| {
         let mut batch = Batch::with_capacity(0, 0);
         for value in [b"a", b"b"] {
-            let record =
-                millstream_cluster::ProducerRecord::new(millstream_cluster::TopicHandle(0), 0, None, Some(value));
+            let record = millstream_cluster::internal::ProducerRecord::new(
+                millstream_cluster::internal::TopicHandle(0),
+                0,
+                None,
+                Some(value),
+            );
             batch.push(&record, 0);
         }
         let batch_identity = BatchIdentity {

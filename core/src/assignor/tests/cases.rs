@@ -7,7 +7,7 @@ use std::{
 use super::world::{NOW_MS, World, is_final, member, subtopology, task};
 use crate::{
     assignor::{Instructions, PayloadError, Position, Subscription, plan},
-    cluster::{TaskId, TopicPartition, classic::JoinedMember},
+    cluster::{TaskId, TopicPartition, internal::classic::JoinedMember},
 };
 
 const LONG_LOG: Option<i64> = Some(1_000_000);

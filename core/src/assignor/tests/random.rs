@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     assignor::{Position, Subscription, plan},
-    cluster::classic::JoinedMember,
+    cluster::internal::classic::JoinedMember,
 };
 
 #[derive(Clone, Debug)]

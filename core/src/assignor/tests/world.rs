@@ -7,7 +7,7 @@ use std::{
 use super::rules;
 use crate::{
     assignor::{Instructions, Plan, Position, Settings, Subscription, TaskFacts, plan},
-    cluster::{TaskId, TopicPartition, classic::JoinedMember},
+    cluster::{TaskId, TopicPartition, internal::classic::JoinedMember},
 };
 
 pub(super) const NOW_MS: i64 = 1_000_000;

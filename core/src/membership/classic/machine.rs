@@ -4,7 +4,10 @@
 //! the leader computes. A JoinGroup request *claims* the tasks that it reports as owned.
 use super::{ClassicAction, ClassicConfig, Response};
 use crate::{
-    cluster::{ClusterError, ErrorClass, GroupIdentity, TaskLists, classic::JoinedGroup},
+    cluster::{
+        ClusterError, ErrorClass,
+        internal::{GroupIdentity, TaskLists, classic::JoinedGroup},
+    },
     membership::{Timing, tasks},
 };
 

@@ -11,8 +11,11 @@ mod tests;
 pub use machine::ClassicMembership;
 
 use crate::cluster::{
-    ClusterError, TaskLists,
-    classic::{ClassicIdentity, JoinedGroup, SyncGroup},
+    ClusterError,
+    internal::{
+        TaskLists,
+        classic::{ClassicIdentity, JoinedGroup, SyncGroup},
+    },
 };
 
 /// A member's configuration, which is fixed for its lifetime.

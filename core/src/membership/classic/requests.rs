@@ -5,7 +5,7 @@ use super::{
     machine::{ClassicMembership, InFlight, Pending, Phase, RequestKind},
 };
 use crate::{
-    cluster::{
+    cluster::internal::{
         TaskLists,
         classic::{ClassicIdentity, SyncGroup},
     },

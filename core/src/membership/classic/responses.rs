@@ -3,9 +3,12 @@ use super::{
     Assigned, ClassicAction, Response,
     machine::{ClassicMembership, InFlight, Pending, Phase, RequestKind},
 };
-use crate::cluster::codes::*;
+use crate::cluster::internal::codes::*;
 use crate::{
-    cluster::{ClusterError, ErrorClass, TaskLists, classic::JoinedGroup},
+    cluster::{
+        ClusterError, ErrorClass,
+        internal::{TaskLists, classic::JoinedGroup},
+    },
     membership::{Timing, tasks},
 };
 

@@ -1,6 +1,6 @@
 //! Tests the describe requests that verify a member's assignment.
 use super::{Script, active, show_tasks};
-use crate::cluster::{ClusterError, ErrorClass, MemberDescription};
+use crate::cluster::{ClusterError, ErrorClass, internal::MemberDescription};
 
 impl Script {
     /// Responds to heartbeats until the member sends a describe request, and returns that time.

@@ -8,7 +8,8 @@ use std::{fmt::Write, sync::Arc};
 
 use super::{Action, MemberConfig, Membership, StatusCode, Timing};
 use crate::cluster::{
-    ClusterError, ErrorClass, HeartbeatRequest, HeartbeatResponse, TaskId, TaskLists, TopologyDescription,
+    ClusterError, ErrorClass, TaskId,
+    internal::{HeartbeatRequest, HeartbeatResponse, TaskLists, TopologyDescription},
 };
 
 fn active(partitions: &[i32]) -> TaskLists {

@@ -4,11 +4,7 @@ use std::sync::Arc;
 
 use super::LoggedStore;
 use crate::{
-    dsl::{
-        engine::{Marks, TaskGraph},
-        fnv::hash64,
-        topology::manifest::Manifest,
-    },
+    dsl::internal::{Marks, TaskGraph, fnv::hash64, manifest::Manifest},
     task::CommittedMetadata,
 };
 

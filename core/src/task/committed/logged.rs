@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::{
     error::{Error, ErrorKind, Result},
-    state::StoreIndex,
+    state::internal::StoreIndex,
     task::{
         format::{Lineage, LogPosition},
         input::{Input, TaskLogs},
@@ -122,7 +122,7 @@ mod tests {
     use crate::task::format::{CommittedInput, LoggedStores, metadata::OffsetMetadata};
     use crate::{
         cluster::TopicPartition,
-        dsl::engine::{OffsetReset, SourceIndex},
+        dsl::{engine::OffsetReset, internal::SourceIndex},
         task::CommittedMetadata,
     };
 

@@ -19,7 +19,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
-    state::{StateError, StoreIndex},
+    state::{StateError, internal::StoreIndex},
 };
 
 /// A snapshot of a task, taken together with its offsets for a commit.

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     cluster::OffsetToCommit,
-    dsl::{
-        engine::Marks,
-        topology::moves::{CoupledClock, Growth, Obstacle},
+    dsl::internal::{
+        Marks,
+        moves::{CoupledClock, Growth, Obstacle},
     },
     task::format::{
         CommittedMetadata, HistoryPhase, Lineage, Pending,

@@ -4,7 +4,7 @@
 use super::{Committed, logged};
 use crate::{
     cluster::OffsetToCommit,
-    dsl::engine::TaskGraph,
+    dsl::internal::TaskGraph,
     task::{
         format::{
             Lineage, LogPosition,

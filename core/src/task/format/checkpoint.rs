@@ -7,7 +7,7 @@ use super::{
     metadata::{OffsetMetadata, take},
     stamp::WriterId,
 };
-use crate::dsl::engine::Stamp;
+use crate::dsl::internal::Stamp;
 
 /// The position of a record in the output of a merge. The last element is its offset.
 pub(crate) type MergePosition = (Stamp, WriterId, i64);
@@ -89,7 +89,6 @@ pub fn processed_below(committed: i64, metadata: &str) -> i64 {
 }
 
 /// Returns the offset below which a source partition has been read. The committed offset of a sorted one can be lower.
-#[doc(hidden)]
 pub fn read_below(committed: i64, metadata: &str) -> i64 {
     let checkpoint = OffsetMetadata::decode(metadata).checkpoint;
     checkpoint.map_or(committed, |c| c.read_offset.max(committed))
@@ -109,7 +108,6 @@ pub fn has_checkpoint(metadata: &str, cluster: u32) -> bool {
 }
 
 /// Returns the stamp below which the reader of an ordered topic's partition has fetched every record.
-#[doc(hidden)]
 pub fn fetched_below(metadata: &str) -> Option<Stamp> {
     Some(OffsetMetadata::decode(metadata).checkpoint?.min_promise)
 }

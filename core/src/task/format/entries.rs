@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{CommittedMetadata, Lineage, LogPosition, metadata::OffsetMetadata};
 use crate::{
     cluster::{OffsetToCommit, TopicPartition},
-    dsl::engine::{OffsetReset, SourceIndex, TaskGraph},
+    dsl::{
+        engine::OffsetReset,
+        internal::{SourceIndex, TaskGraph},
+    },
 };
 
 /// An input partition and its committed offset.

@@ -37,7 +37,7 @@ pub fn rows_topic(application_id: &str, output: &str) -> String {
 /// In a rows topic, the partition of the output as four big-endian bytes, if it is not that of the record.
 pub const OUTPUT_PARTITION: &str = "millstream.partition";
 
-/// In a withheld result, its [distance](crate::dsl::engine::following::DELAYED) as eight big-endian bytes.
+/// In a withheld result, its [distance](crate::dsl::internal::following::DELAYED) as eight big-endian bytes.
 pub const DISTANCE: &str = "millstream.distance";
 
 /// In a journal, the header that has the trailer of a tombstone.

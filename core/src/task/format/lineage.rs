@@ -8,7 +8,7 @@
 use std::num::NonZeroU32;
 
 use super::metadata::{OffsetMetadata, take};
-use crate::{cluster::TopicId, dsl::fnv::hash64};
+use crate::{cluster::TopicId, dsl::internal::fnv::hash64};
 
 /// A 32-bit hash of a topic ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The numbers that a version commits with each offset. Zero is not stored.
 use super::metadata::OffsetMetadata;
-use crate::dsl::fnv::hash32;
+use crate::dsl::internal::fnv::hash32;
 
 /// How far a source partition has been read through the journal of another version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

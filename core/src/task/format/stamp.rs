@@ -4,7 +4,7 @@
 //! A record header is not used, because it would cost allocations per record in both the producer and the consumer.
 
 use super::metadata::take;
-use crate::dsl::engine::Stamp;
+use crate::dsl::internal::Stamp;
 
 const MAGIC: [u8; 3] = [0xf7, b'O', 1];
 const TRAILER_BYTES: usize = 24;

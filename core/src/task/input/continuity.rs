@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use super::{Input, Inputs};
 use crate::{
-    cluster::{Consumer, TopicPartition},
-    dsl::engine::{OffsetReset, TaskGraph, repeats},
+    cluster::{TopicPartition, internal::Consumer},
+    dsl::{
+        engine::OffsetReset,
+        internal::{TaskGraph, repeats},
+    },
     error::{Error, ErrorKind, Result},
     task::format::{Lineage, LogId, LogPosition},
 };

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use super::{Absence, Input, Inputs, order::buffer_failed};
 use crate::{
-    cluster::{Consumer, RecordBatch, StartOffset},
+    cluster::{
+        StartOffset,
+        internal::{Consumer, RecordBatch},
+    },
     dsl::engine::OffsetReset,
     error::{Error, ErrorKind, Result},
     task::operators::Operators,

@@ -7,7 +7,7 @@
 use std::{rc::Rc, time::Duration};
 
 use super::Input;
-use crate::{cluster::Consumer, task::output::Written};
+use crate::{cluster::internal::Consumer, task::output::Written};
 
 /// An input that has not been drained for this long has a backlog.
 pub const BACKLOG_AFTER: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
 //! Stops an input during a key migration, at its *limit*: the offset of the first record with the new partitioning.
 
 use super::Input;
-use crate::{cluster::RecordBatch, dsl::engine::RawRecord};
+use crate::{cluster::internal::RecordBatch, dsl::engine::RawRecord};
 
 impl Input {
     /// Applies the committed limit. A source topic has none, and stops at its current position.

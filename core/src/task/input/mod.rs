@@ -28,7 +28,7 @@ pub(super) use partition::{Absence, Input};
 pub use placement::Placement;
 
 use super::format::CommittedInput;
-use crate::dsl::engine::{TaskGraph, TopicRef};
+use crate::dsl::{engine::TopicRef, internal::TaskGraph};
 use {order::TaskOrder, selector::RecordSelector};
 
 pub(crate) struct Inputs {

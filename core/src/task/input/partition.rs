@@ -4,8 +4,11 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::{Origin, SourceLog, order::InputOrder};
 use crate::{
-    cluster::{RecordBatch, TopicPartition},
-    dsl::engine::{OffsetReset, RawRecord, SourceIndex, TaskGraph, TopicRef, Upcoming},
+    cluster::{TopicPartition, internal::RecordBatch},
+    dsl::{
+        engine::{OffsetReset, RawRecord, TopicRef},
+        internal::{SourceIndex, TaskGraph, Upcoming},
+    },
     task::format::{
         TableMarker,
         metadata::{OffsetMetadata, StoredMetadata},

@@ -4,8 +4,8 @@
 //! Java clients and Millstream hash keys with murmur2. librdkafka and the clients built on it default to CRC32.
 
 use crate::{
-    cluster::RecordBatch,
-    dsl::engine::{SourceIndex, TaskGraph},
+    cluster::internal::RecordBatch,
+    dsl::internal::{SourceIndex, TaskGraph},
     task::output::partition_of,
 };
 

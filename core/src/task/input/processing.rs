@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Inputs, readiness::Readiness, selector::process_head};
-use crate::{dsl::engine::TaskGraph, error::Result, task::operators::Operators};
+use crate::{dsl::internal::TaskGraph, error::Result, task::operators::Operators};
 
 impl Inputs {
     /// Returns the number of processed records, and when to call again even if no record arrives.

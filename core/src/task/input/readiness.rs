@@ -61,7 +61,7 @@ mod tests {
     use super::*;
     use crate::{
         cluster::TopicPartition,
-        dsl::engine::{OffsetReset, SourceIndex},
+        dsl::{engine::OffsetReset, internal::SourceIndex},
         task::test_batch::{TestBatch, TestRecord},
     };
 

@@ -8,7 +8,7 @@ use super::{
     readiness::{Readiness, readiness},
 };
 use crate::{
-    dsl::engine::TaskGraph,
+    dsl::internal::TaskGraph,
     error::Result,
     failpoint::fail_point,
     task::failure::{at_record, process_error},

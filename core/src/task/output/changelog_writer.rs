@@ -4,8 +4,11 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::producer::{Output, ResolvedTopic};
 use crate::{
-    cluster::{ProducerRecord, TopicPartition},
-    state::{ChangeLogger, Headers, StateError, StoreIndex},
+    cluster::{TopicPartition, internal::ProducerRecord},
+    state::{
+        Headers, StateError,
+        internal::{ChangeLogger, StoreIndex},
+    },
 };
 
 /// Writes records directly to any partition of a changelog. It bypasses the store and `held_changes.rs`.

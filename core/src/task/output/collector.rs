@@ -19,12 +19,15 @@ use super::{
     retention::{RetentionGuard, tombstone_key},
 };
 use crate::{
-    cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
+    cluster::{ClusterError, ErrorClass, TaskId, TopicPartition, internal::ProducerRecord},
     dsl::{
-        engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, repeats},
+        internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, repeats},
         topology::Topology,
     },
-    state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
+    state::{
+        Headers, StateError,
+        internal::{Admission, ChangeLogger, StoreIndex},
+    },
     task::format::journal::Withheld,
 };
 
@@ -327,7 +330,7 @@ impl TaskCollector {
         for (target, store) in self.changelogs.iter_mut().zip(&stores) {
             if let Some(target) = target {
                 target.retention = RetentionGuard::of(store, may_write);
-                let order = topology.changelog_order(&store.spec.name);
+                let order = topology.plan().changelog_order(&store.spec.name);
                 target.new_timers_rank = order.and_then(|order| order.new_timers_rank());
                 let order = order.filter(|_| !self.output.exactly_once);
                 target.held = order.map(|order| (order.rank(), RefCell::default()));

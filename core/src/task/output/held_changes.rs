@@ -8,7 +8,10 @@ use std::{cell::RefCell, sync::Arc};
 use rustc_hash::FxHashSet;
 
 use crate::{
-    cluster::{ProducerRecord, Result, TopicHandle},
+    cluster::{
+        Result,
+        internal::{ProducerRecord, TopicHandle},
+    },
     state::Headers,
 };
 

@@ -30,7 +30,7 @@ pub use stamper::Stamper;
 pub(super) use withholding::Withholding;
 pub(super) use written::Written;
 
-use crate::{error::Result, state::StoreIndex};
+use crate::{error::Result, state::internal::StoreIndex};
 
 /// The output that a task has not passed to the producer yet.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Partitions outgoing records as the Java producer does, so that both assign a key to the same partition.
 
-use crate::dsl::engine::{murmur2, partition_of_hash};
+use crate::dsl::internal::{murmur2, partition_of_hash};
 
 /// Returns the partition of a serialized key among `partitions` (at least 1), as the Java producer and Kafka Streams
 /// do.

@@ -13,7 +13,10 @@ use std::{cell::RefCell, sync::Arc, time::Duration};
 
 use rustc_hash::FxHashMap;
 
-use crate::cluster::{ClusterError, ErrorClass, ProducerRecord, RecordPrint, RefusedRecord, TopicPartition};
+use crate::cluster::{
+    ClusterError, ErrorClass, TopicPartition,
+    internal::{ProducerRecord, RecordPrint, RefusedRecord},
+};
 
 /// The maximum number of remembered records. Further ones are rejected and remembered in a later attempt.
 const MAX_RECORDS: usize = 200_000;
@@ -175,7 +178,10 @@ mod tests {
     use std::time::Duration;
 
     use super::{MAX_FUTILE_ATTEMPTS, RETRY_PERIOD, Rejections, Verdict};
-    use crate::cluster::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle, TopicPartition};
+    use crate::cluster::{
+        TopicPartition,
+        internal::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle},
+    };
 
     fn record(value: &[u8]) -> ProducerRecord<'_> {
         ProducerRecord::new(TopicHandle(0), 1, None, Some(value)).with_timestamp(5)

@@ -10,7 +10,10 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::cluster::{ClusterError, Producer, ProducerRecord, RecordSize, Result};
+use crate::cluster::{
+    ClusterError, Result,
+    internal::{Producer, ProducerRecord, RecordSize},
+};
 
 /// Reads `max.message.bytes` of a topic, or returns `None` if it is unknown.
 pub type LimitLookup = Box<dyn FnMut(&str) -> Option<usize>>;

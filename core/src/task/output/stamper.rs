@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use crate::{
     cluster::TaskId,
     dsl::{
-        engine::{SinkIndex, SinkTopic, Stamp},
+        internal::{SinkIndex, SinkTopic, Stamp},
         topology::Topology,
     },
     task::format::stamp::{Content, Stamped, WriterId},
@@ -64,7 +64,7 @@ pub struct Stamper {
 
 impl Stamper {
     pub fn new(topology: &Topology, task: TaskId) -> Self {
-        let plan = topology.order_plan();
+        let plan = topology.plan().order_plan();
         let own = topology
             .subtopologies()
             .iter()

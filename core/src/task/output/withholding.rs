@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 
 use super::{TargetTopic, TaskCollector, partition_of};
 use crate::{
-    cluster::{ClusterError, ErrorClass, ProducerRecord},
-    dsl::engine::{OutgoingRecord, Stamp, following::DELAYED},
+    cluster::{ClusterError, ErrorClass, internal::ProducerRecord},
+    dsl::internal::{OutgoingRecord, Stamp, following::DELAYED},
     state::Headers,
     task::format::journal::{DISTANCE, OUTPUT_PARTITION, Withheld, results_topic, rows_topic},
 };

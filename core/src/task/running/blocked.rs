@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Task;
-use crate::dsl::engine::TaskGraph;
+use crate::dsl::internal::TaskGraph;
 
 /// Why a task must not process its next record. If several reasons apply, the first one here counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,6 @@ impl Blocked {
     }
 }
 
-#[doc(hidden)]
 impl Task {
     pub fn blocked(&self) -> Option<Blocked> {
         let graph = &self.ops.graph;

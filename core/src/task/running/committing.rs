@@ -3,9 +3,9 @@
 use super::Task;
 use crate::{
     cluster::{OffsetToCommit, TopicPartition},
-    dsl::engine::SavedClock,
+    dsl::internal::SavedClock,
     error::Result,
-    state::StoreIndex,
+    state::internal::StoreIndex,
     task::{
         committed::{ManifestMark, Witnesses, write_error},
         format::{MovePhase, TableMarker, metadata::OffsetMetadata},

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::Task;
 use crate::{
-    cluster::{Consumer, RecordBatch, StartOffset, TopicPartition},
+    cluster::{
+        StartOffset, TopicPartition,
+        internal::{Consumer, RecordBatch},
+    },
     dsl::engine::TopicRef,
     error::Result,
     task::{

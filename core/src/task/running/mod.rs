@@ -25,9 +25,12 @@ use super::{
 };
 use crate::{
     cluster::TaskId,
-    dsl::engine::{DroppedRecords, ProcessError, TaskGraph},
+    dsl::{
+        engine::{DroppedRecords, ProcessError},
+        internal::TaskGraph,
+    },
     error::{Error, Result},
-    state::{StoreIndex, TaskDatabase},
+    state::internal::{StoreIndex, TaskDatabase},
 };
 
 /// The components from which a [`Task`] is built.
@@ -46,16 +49,16 @@ pub struct TaskParts {
 pub struct Task {
     ops: Operators,
     inputs: Inputs,
-    pub time: TaskTime,
+    time: TaskTime,
     output: TaskOutput,
     committed: Committed,
-    pub logs: TaskLogs,
+    logs: TaskLogs,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
-    pub keys_checked: bool,
+    keys_checked: bool,
     /// Whether the task's repartition topics are partitioned by the key bytes of the input records. Committed with the
     /// offsets.
-    pub by_input: bool,
-    pub pause: pause::Pause,
+    by_input: bool,
+    pause: pause::Pause,
     /// Whether the task needs no turn as long as it is not dirty.
     sleeps: bool,
     /// Whether `log_progress` has sent records after the last commit. The next commit must flush those records.
@@ -108,6 +111,44 @@ impl Task {
 
     pub fn graph(&self) -> &TaskGraph {
         &self.ops.graph
+    }
+
+    pub fn logs(&self) -> &TaskLogs {
+        &self.logs
+    }
+
+    pub fn pause(&self) -> &pause::Pause {
+        &self.pause
+    }
+
+    pub fn keys_checked(&self) -> bool {
+        self.keys_checked
+    }
+
+    pub fn set_keys_checked(&mut self, are_checked: bool) {
+        self.keys_checked = are_checked;
+    }
+
+    pub fn set_partitioned_by_input(&mut self, by_input: bool) {
+        self.by_input = by_input;
+    }
+
+    pub fn set_coverage(&mut self, coverage: Vec<super::LogPosition>) {
+        self.logs.coverage = coverage;
+    }
+
+    /// Returns whether the task has asked for an early commit since the last call.
+    pub fn take_commit_request(&mut self) -> bool {
+        std::mem::take(&mut self.logs.wants_commit)
+    }
+
+    /// Returns when the end offsets for `close_when_idle` may be looked up again.
+    pub fn next_lookup_at(&self) -> Duration {
+        self.time.next_lookup_at
+    }
+
+    pub fn defer_lookup(&mut self, until: Duration) {
+        self.time.next_lookup_at = until;
     }
 
     /// Returns the counts of records that operators dropped since the last call.

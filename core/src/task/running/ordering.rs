@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use super::Task;
 use crate::{
     clock::Now,
-    cluster::{Consumer, TopicPartition},
-    dsl::{engine::Stamp, topology::Topology},
+    cluster::{TopicPartition, internal::Consumer},
+    dsl::{internal::Stamp, topology::Topology},
     error::{Error, ErrorKind, Result},
     task::{
         input::{
@@ -36,7 +36,6 @@ impl Task {
     }
 
     /// Fails if the task would repeat records that it has sorted. Call it after [`order_by`](Self::order_by).
-    #[doc(hidden)]
     pub fn check_sorting(&self) -> Result<()> {
         let Some(input) = self.inputs.iter().find(|input| input.has_abandoned_records()) else {
             return Ok(());
@@ -53,7 +52,6 @@ impl Task {
 
     /// Notes which source partitions are active, before [`follow`](Self::follow). Returns whether only newer end offsets
     /// can show that one is idle.
-    #[doc(hidden)]
     pub fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
         let mut needs_lookup = false;
         for input in self.inputs.iter_mut() {
@@ -81,7 +79,6 @@ impl Task {
     }
 
     /// Returns how far the task is, after [`follow`](Self::follow). That holds for its output once it has committed.
-    #[doc(hidden)]
     pub fn completion(&mut self, horizons: &[Horizon], check: &IdleCheck, now: Now) -> Option<Completion> {
         self.inputs.completion(&self.ops.graph, (horizons, check), now)
     }

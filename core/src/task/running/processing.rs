@@ -4,11 +4,14 @@ use std::{rc::Rc, time::Duration};
 
 use super::{Blocked, Task};
 use crate::{
-    cluster::{Consumer, TopicPartition},
-    dsl::engine::{
-        SourceIndex, TaskGraph, TopicRef,
-        calls::{CallRuntime, Notify},
-        repeats,
+    cluster::{TopicPartition, internal::Consumer},
+    dsl::{
+        engine::TopicRef,
+        internal::{
+            SourceIndex, TaskGraph,
+            calls::{CallRuntime, Notify},
+            repeats,
+        },
     },
     error::Result,
     task::{

@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{Blocked, Task};
 use crate::{
-    cluster::Consumer,
-    dsl::engine::{Held, TopicRef},
+    cluster::internal::Consumer,
+    dsl::{engine::TopicRef, internal::Held},
     task::input::Input,
 };
 

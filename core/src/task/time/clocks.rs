@@ -8,12 +8,9 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    dsl::{
-        engine::{SavedClock, TaskGraph, repeats},
-        fnv::hash32,
-    },
+    dsl::internal::{SavedClock, TaskGraph, fnv::hash32, repeats},
     error::{Error, ErrorKind, Result},
-    state::{StateError, StoreIndex},
+    state::{StateError, internal::StoreIndex},
     task::{
         committed::LoggedStore,
         format::{

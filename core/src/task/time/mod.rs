@@ -20,7 +20,10 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{SourceIndex, TaskGraph, TopicRef, repeats},
+    dsl::{
+        engine::TopicRef,
+        internal::{SourceIndex, TaskGraph, repeats},
+    },
     error::{Error, ErrorKind, Result},
 };
 
@@ -37,7 +40,7 @@ struct EndOffsets {
 }
 
 #[derive(Default)]
-pub struct TaskTime {
+pub(crate) struct TaskTime {
     /// The delay of `close_when_idle`.
     delay_ms: Option<i64>,
     /// The time that each source has reached without records. Empty without a delay.

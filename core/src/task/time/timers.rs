@@ -1,7 +1,7 @@
 //! Starts the wall-clock timers once the input backlog is processed, because its records may cancel overdue timers.
 
 use super::TaskTime;
-use crate::{cluster::Consumer, dsl::engine::TaskGraph, task::input::Input};
+use crate::{cluster::internal::Consumer, dsl::internal::TaskGraph, task::input::Input};
 
 impl TaskTime {
     pub(crate) fn resume_timers(&mut self, inputs: &[Input], graph: &TaskGraph, consumer: &mut dyn Consumer) {

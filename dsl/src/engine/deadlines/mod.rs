@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 pub(crate) use gate::Gate;
 

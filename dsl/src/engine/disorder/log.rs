@@ -40,7 +40,6 @@ impl TaskGraph {
     }
 
     /// Whether [`DisorderLog::collect`] would find records.
-    #[doc(hidden)]
     pub fn has_disorder(&self) -> bool {
         self.disorder().next().is_some()
     }

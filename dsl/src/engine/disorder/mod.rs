@@ -122,7 +122,6 @@ impl Disorder {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     /// Notes that sorting has passed `time` on a source, before a record that may be older is processed. The records that
     /// were released do not show that, because the newer ones are still held.

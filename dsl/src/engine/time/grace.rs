@@ -44,7 +44,6 @@ impl Grace {
 }
 
 /// Final results that were not emitted before the retention of their store was shortened.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ExpiredResults {
     /// The name of the store.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use super::Clocks;
 
 /// What an operator holds until its clock advances.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Held {
     OpenWindows,

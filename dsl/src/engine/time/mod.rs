@@ -7,10 +7,10 @@
 //! (`schedule.rs`) then advances its clock and emits its results, instead of the time hook.
 mod end_of_input;
 pub(crate) mod grace;
-pub(super) mod held;
-pub(super) mod saved;
+pub(crate) mod held;
+pub(crate) mod saved;
 pub(crate) mod schedule;
-pub(super) mod stamp;
+pub(crate) mod stamp;
 
 use std::{
     cell::{Cell, RefCell},

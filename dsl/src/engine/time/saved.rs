@@ -7,7 +7,6 @@ use super::{Clocks, TimedNode};
 use crate::engine::{ProcessError, ProcessResult, Stamp, TaskGraph, marks::Mark, mutants::is_stamp_not_committed};
 
 /// The state that an operator with a clock needs after a restart.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedClock {
     /// The highest timestamp of a record, or -1.
@@ -175,7 +174,6 @@ impl Clocks {
     }
 }
 
-#[doc(hidden)]
 impl TaskGraph {
     /// Advances each of the [`saved_clocks`](Clocks::saved_clocks) and emits the results that become due. Each
     /// element of `clocks` is `[newest, now]`, as in `SavedClock`. Returns false if `has_time` interrupted it.

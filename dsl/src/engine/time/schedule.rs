@@ -210,7 +210,6 @@ impl TaskGraph {
     /// If work is due, runs the earliest while `has_time` returns true, and returns true. The caller must then choose
     /// its next record again. Otherwise enters the stamp and the lane of `record`, which the caller must process next.
     /// `due` may be `None` for a lane without a schedule.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn run_due_or_enter(
         &self,

@@ -8,7 +8,6 @@ const ONE_TOPIC: u128 = 1 << (16 + OFFSET_BITS);
 /// The tie-breaker of a source record is `topic(10) partition(16) offset(38)`. That of *due work*, such as firing a
 /// timer or closing a window, is `zero(10) operator(16) partition(38)`, so it precedes the records of the same time.
 /// Every result has the stamp of its cause.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp(u128);
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millstream_state::{RecordContext, SourceRecord};
+use millstream_state::internal::{RecordContext, SourceRecord};
 
 use super::{
     CallId,

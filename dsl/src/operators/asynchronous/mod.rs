@@ -65,7 +65,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// A call may be repeated after a failure, also under exactly-once. A repeated call has the same [`Call::id`].
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
@@ -94,7 +94,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// Like [`map_values_async`](Self::map_values_async), but replaces the key too.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
@@ -134,7 +134,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// overlap, for example because they overwrite the same database row.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
@@ -161,7 +161,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// tasks of the instance. The call returns one result for each input, in the same order. Only failed records are retried.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");
@@ -203,7 +203,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// Records with a null key are dropped and counted.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let stream = builder.stream::<String, i64>("in");

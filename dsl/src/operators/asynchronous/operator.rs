@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use millstream_state::{KeyValueStore, SourceRecord, UpdateContext};
+use millstream_state::internal::{KeyValueStore, SourceRecord, UpdateContext};
 
 use super::{
     Call, CallError,

@@ -9,7 +9,10 @@
 //! inputs that it came from; see `docs/ordered-repartition.md`.
 use std::rc::Rc;
 
-use millstream_state::{Headers, RecordContext, SourceRecord};
+use millstream_state::{
+    Headers,
+    internal::{RecordContext, SourceRecord},
+};
 
 use crate::{
     engine::{

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 use super::{
     queue::Queue,
@@ -30,7 +30,7 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    pub(super) fn index(&self) -> millstream_state::StoreIndex {
+    pub(super) fn index(&self) -> millstream_state::internal::StoreIndex {
         self.store.index()
     }
 

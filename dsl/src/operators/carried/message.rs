@@ -4,7 +4,10 @@
 //! a size is a field. It keeps its origin, so dead letters and processors see the same as without the topic.
 use std::rc::Rc;
 
-use millstream_state::{Headers, RecordContext, SourceRecord};
+use millstream_state::{
+    Headers,
+    internal::{RecordContext, SourceRecord},
+};
 
 use crate::serde::framing::{Malformed, Reader, put_field};
 

@@ -8,7 +8,7 @@
 //! deployment has stored. The value that returns is `number(8) record`, without the record if it is a duplicate.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, WindowStore};
+use millstream_state::{Headers, internal::WindowStore};
 
 use super::ids::{SeenIds, has_passed, pass};
 use crate::{

@@ -1,7 +1,7 @@
 //! A store of the IDs that `deduplicate` has forwarded, each under the timestamp of its record.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, WindowStore};
+use millstream_state::{Headers, internal::WindowStore};
 
 use crate::{
     engine::{DropReason, NodeScope, ProcessError, TaskContext},

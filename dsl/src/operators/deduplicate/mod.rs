@@ -53,7 +53,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// and other records can overtake the results of an async operator upstream.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // Payments with the same number are duplicates.
@@ -79,7 +79,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`deduplicate`](Self::deduplicate), with a name from which the store name is derived.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let once = builder.stream::<String, i64>("in").deduplicate_with(|_, n| *n, hours(1), "once");
@@ -105,7 +105,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// one still count until they expire, for all keys of their partition.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// // Each till numbers its own receipts.

@@ -5,7 +5,7 @@
 //! The delayed row of a key is its first saved one, or else that of the table.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::Row;
+use millstream_state::internal::Row;
 
 use crate::{
     engine::{Change, NodeScope, ProcessError, ProcessResult, TaskContext},

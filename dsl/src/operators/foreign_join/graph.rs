@@ -1,7 +1,7 @@
 //! The nodes, topics and the store of a foreign-key join, in the order and with the names of Kafka Streams.
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
 
-use millstream_state::{LoggedHeaders, StoreKind};
+use millstream_state::{StoreKind, internal::LoggedHeaders};
 
 use crate::{
     engine::{KeyReuse, backfill::TableRole, partition_of_hash, port, table_port},

@@ -37,7 +37,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// a foreign key or a matching row has no result. The tables may have different partition counts.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.table::<i64, String>("orders"); // order to customer
@@ -78,7 +78,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// materialized if it is named or an operator requires it.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let visits = builder.table::<String, i64>("visits"); // `page/user`
@@ -124,8 +124,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
-    /// # use millstream_dsl::testing::Runner;
+    /// # use millstream_dsl::internal::millstream;
+    /// # use millstream_dsl::internal::testing::Runner;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let left = builder.table::<String, String>("left");
@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Performs a left foreign-key join. The joiner receives `None` if `foreign_key` matches no row of `other`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let orders = builder.table::<i64, String>("orders");
@@ -214,7 +214,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Like [`left_join_on`](Self::left_join_on), with options and a foreign key that may depend on the key.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let left = builder.table::<i64, String>("left");
@@ -260,7 +260,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Errors go to the processing handler.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let left = builder.table::<String, String>("left");

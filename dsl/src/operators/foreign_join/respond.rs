@@ -1,7 +1,7 @@
 //! The foreign side of the join: stores subscriptions, and responds immediately and whenever a foreign row changes.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, KeyValueStore};
+use millstream_state::{Headers, internal::KeyValueStore};
 
 use crate::{
     engine::{Change, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TableReceiver, TaskContext},

@@ -5,7 +5,7 @@
 //! every prefix of the changelog is a usable state.
 use std::{borrow::Cow, collections::BTreeMap, rc::Rc};
 
-use millstream_state::{KeyValueStore, Result};
+use millstream_state::{Result, internal::KeyValueStore};
 
 use super::format::{Part, PartId, Sender};
 use crate::{engine::TaskContext, serde::framing::Reader, store::composite::malformed};

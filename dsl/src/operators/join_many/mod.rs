@@ -99,7 +99,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// rejects that: call `repartition()` before the aggregation.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let prices = builder.table::<String, i64>("prices");

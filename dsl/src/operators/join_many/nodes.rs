@@ -1,7 +1,7 @@
 //! The processors of `join_many`: in the task of the stream, of the table and of the result.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use millstream_state::SourceRecord;
+use millstream_state::internal::SourceRecord;
 
 use super::{
     Failure, Join,

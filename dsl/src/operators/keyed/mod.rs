@@ -160,7 +160,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// a timer fails and the processing handler continues, the timer is gone.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let amounts = builder.stream::<String, i64>("in");

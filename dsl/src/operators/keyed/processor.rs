@@ -1,7 +1,7 @@
 //! Runs the closure of `process_keyed`: loads the state, then applies what a successful call has requested.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 use super::context::{KeyedContext, KeyedEvent, PendingEffects};
 use crate::{

@@ -17,7 +17,6 @@ mod admit;
 mod arrival;
 mod deadline;
 mod format;
-#[doc(hidden)]
 pub mod headers;
 mod hop;
 mod moves;
@@ -129,7 +128,7 @@ impl StreamsBuilder {
     /// The IDs and the replies are kept in the stores `TOPIC-request-ids` and `TOPIC-replies`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let payments = builder.requests::<String, i64>("payments", "totals");
@@ -278,7 +277,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// buffer them until event time advances.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.requests::<String, i64>("payments", "verdicts").map_values(|cents| *cents < 100).reply();
@@ -310,7 +309,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Like [`reply`](Self::reply), with the serde of the replies.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// builder.requests::<String, i64>("numbers", "pairs").map_values(|n| (*n, -n)).reply_with(json());

@@ -6,7 +6,7 @@
 //! The record cache (`table/decoded.rs`) cannot do this: it reorders writes, and needs a store write for each record.
 use std::{collections::BTreeSet, mem::swap, rc::Rc};
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 use rustc_hash::FxHashMap;
 
 use super::{

@@ -2,7 +2,7 @@
 //! An *input* is a value extracted from each record, and its *slot* is its position in the stored rows.
 use std::collections::BTreeMap;
 
-use millstream_state::{KeyValueStore, UpdateContext};
+use millstream_state::internal::{KeyValueStore, UpdateContext};
 
 use super::{
     layout::Plan,

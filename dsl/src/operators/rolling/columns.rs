@@ -152,7 +152,7 @@ impl Plan {
 /// the name. `last` has one column per value, from `card_shop_7d_1` on. `None` is null.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// struct Row {
@@ -245,7 +245,7 @@ impl Topology {
     /// null.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
     /// features.min("cents", [days(1)], |cents| *cents);
@@ -253,10 +253,12 @@ impl Topology {
     /// assert_eq!(builder.build()?.feature_columns().get("card_cents_1d"), Some(0.0));
     /// # Ok::<(), BuildError>(())
     /// ```
-    #[doc(hidden)]
     pub fn feature_columns(&self) -> FeatureColumns {
         let mut sample = FeatureColumns::default();
-        for assembler in self.all_stores().filter_map(|store| self.assembler(&store.spec.name)) {
+        for assembler in self
+            .all_stores()
+            .filter_map(|store| self.plan().assembler(&store.spec.name))
+        {
             if let Some(Assembler { serde, .. }) = (&*assembler as &dyn Any).downcast_ref() {
                 let plan = &serde.plan;
                 sample.names = sample.names.and(&plan.columns.names);

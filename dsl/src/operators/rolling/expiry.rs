@@ -6,7 +6,7 @@
 //! entries, and the row is moved to a later time.
 use std::{cell::Cell, rc::Rc};
 
-use millstream_state::{KeyValueStore, UpdateContext};
+use millstream_state::internal::{KeyValueStore, UpdateContext};
 
 use super::{
     history::History,

@@ -1,7 +1,7 @@
 //! The *head row* of a key, which points to its two logs and holds their newest entries. An old record leaves the log
 //! of records and is merged into a *tile*, the aggregate of a fixed period. Old tiles are deleted. Each log entry has a
 //! *cell* (a partial aggregate) for each *slot* (an aggregated value). A *horizon* is the period that a feature covers.
-use millstream_state::UpdateContext;
+use millstream_state::internal::UpdateContext;
 
 use super::{
     distinct::{Counter, Occurrence},

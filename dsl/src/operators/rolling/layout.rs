@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 use super::{
     catalog::Catalog,

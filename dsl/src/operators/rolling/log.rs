@@ -6,7 +6,7 @@
 //! so it reads single entries only near the ends of a time range. `mod.rs` defines head row, entry, cell and tile.
 use std::ops::{Range, RangeInclusive};
 
-use millstream_state::UpdateContext;
+use millstream_state::internal::UpdateContext;
 
 use super::{
     distinct::{Occurrence, overtaken_values},

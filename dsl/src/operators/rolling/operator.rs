@@ -1,7 +1,7 @@
 //! The `rolling` operator. It computes the result for a record, and stores the record only if that succeeds.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 use super::{
     Event, Features, Rolling,

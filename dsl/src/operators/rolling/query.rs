@@ -1,7 +1,7 @@
 //! Interactive queries: computes the features of a key from committed rows. A *preview* includes a hypothetical record.
 use std::{any::Any, rc::Rc, sync::Arc};
 
-use millstream_state::KeyValueStore;
+use millstream_state::internal::KeyValueStore;
 
 use super::{
     definition::{Extract, extract_all},

@@ -1,7 +1,10 @@
 //! Access to the rows of one key, and the errors of the operator.
 use std::{ops::Range, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, StateError, UpdateContext};
+use millstream_state::{
+    StateError,
+    internal::{KeyValueStore, UpdateContext},
+};
 
 use crate::{
     engine::{ProcessError, ProcessErrorKind},

@@ -10,7 +10,7 @@ use crate::window::whole_millis;
 /// A [`Rolling`] with changed horizons. The change applies only to the aggregations that are defined through this value.
 ///
 /// ```
-/// # use millstream_dsl::testing::millstream;
+/// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<i64>::named("card"));
 /// let [others] = features.without_current().sum("others", [seconds(2)], |cents| *cents);

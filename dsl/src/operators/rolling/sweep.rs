@@ -4,7 +4,7 @@
 //! While the pass is incomplete, the `POSITION` row holds the row key at which it continues.
 use std::{cell::RefCell, rc::Rc};
 
-use millstream_state::{KeyValueStore, UpdateContext};
+use millstream_state::internal::{KeyValueStore, UpdateContext};
 
 use super::{
     catalog::Catalog,

@@ -2,7 +2,7 @@
 //! a value extracted from the record. It is stored as a *cell*, at the position called its *slot*.
 use std::sync::Arc;
 
-use millstream_state::{Admission, UpdateContext};
+use millstream_state::internal::{Admission, UpdateContext};
 
 use super::{
     cache::{KeyCache, Unwritten, WriteHead},

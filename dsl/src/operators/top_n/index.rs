@@ -3,7 +3,10 @@
 //! A *rank* is a row's score and key in sortable form (`rank.rs`). A *list* holds the top N ranks of one group.
 use std::rc::Rc;
 
-use millstream_state::{KeyValueStore, Result, UpdateContext};
+use millstream_state::{
+    Result,
+    internal::{KeyValueStore, UpdateContext},
+};
 
 use super::rank::{ranks, reposition};
 use crate::{
@@ -68,7 +71,7 @@ impl Index {
     /// Returns up to `limit` groups that have a row of this kind, starting at `from`.
     pub(super) fn groups(&self, kind: u8, from: &[u8], limit: usize) -> Result<Vec<Vec<u8>>> {
         let rows = self.store.range(Some(&row_key(kind, from)), Some(&[kind + 1]), false);
-        let group = |row: millstream_state::Row| row.key.strip_prefix(&[kind]).map(<[u8]>::to_vec);
+        let group = |row: millstream_state::internal::Row| row.key.strip_prefix(&[kind]).map(<[u8]>::to_vec);
         rows.filter_map(|row| row.map(group).transpose()).take(limit).collect()
     }
 

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, StateError, UpdateContext};
+use millstream_state::{Headers, StateError, internal::UpdateContext};
 
 use super::{
     index::{GroupRank, Index, SETTINGS, TOP, UNCONFIRMED},

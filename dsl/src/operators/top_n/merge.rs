@@ -4,7 +4,10 @@
 //! and merged the new, longer lists, and the upstream tasks do not send them a second time.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, KeyValueStore, Row, StateError};
+use millstream_state::{
+    Headers, StateError,
+    internal::{KeyValueStore, Row},
+};
 
 use super::{
     rank::{ranks, toggle_sortable},

@@ -60,7 +60,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// expiry of their windows: convert them with `to_stream().to_table_opt_with(Materialized::named(..).ttl(..))`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let sold = builder.table::<String, i64>("sold");

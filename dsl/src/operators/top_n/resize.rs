@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{KeyValueStore, Row};
+use millstream_state::internal::{KeyValueStore, Row};
 
 use crate::{
     engine::{Cancellable, ProcessResult, TaskContext, marks::Mark},

@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
 };
 
-use millstream_state::{Headers, StateError, UpdateContext};
+use millstream_state::{Headers, StateError, internal::UpdateContext};
 
 use super::index::{Index, TOP};
 use crate::engine::{ProcessResult, Stamp, TaskContext};

@@ -72,7 +72,7 @@ impl Top {
     /// Keeps lists of up to `n` values in the store `name`. `n` must be from 1 to 1,000.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let clicks = StreamsBuilder::exact().stream::<i64, i64>("clicks").group_by_key();
     /// let top = clicks.top_values(Top::named("top", 20), |item| (*item, 1_i64));
@@ -91,7 +91,7 @@ impl Top {
     /// Halves each weight in this event time. Weights must be `f64`, and scores are as of the list's timestamp.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<i64, i64>("clicks").group_by_key();
@@ -111,7 +111,7 @@ impl Top {
     /// Subtracts each weight when event time reaches its timestamp plus `horizon`, also if its key gets no records.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<i64, i64>("clicks").group_by_key();
@@ -131,7 +131,7 @@ impl Top {
     /// Deletes a value and its score when event time reaches the timestamp of its newest record plus `ttl`.
     ///
     /// ```
-    /// # use millstream_dsl::testing::millstream;
+    /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let builder = StreamsBuilder::exact();
     /// let clicks = builder.stream::<i64, i64>("clicks").group_by_key();

@@ -4,7 +4,7 @@
 //! then repeated, so each one corrects the place of its item, even if it is late or changes no score.
 use std::{rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, Row, StateError};
+use millstream_state::{Headers, StateError, internal::Row};
 
 use super::{
     Definition, List,

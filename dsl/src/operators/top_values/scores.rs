@@ -5,7 +5,10 @@
 //! therefore says which weight rows it includes, so that exactly what was added is subtracted.
 use std::{collections::BinaryHeap, rc::Rc};
 
-use millstream_state::{KeyValueStore, Result, UpdateContext};
+use millstream_state::{
+    Result,
+    internal::{KeyValueStore, UpdateContext},
+};
 
 use super::sum::{Scale, Score, Sum};
 use crate::{

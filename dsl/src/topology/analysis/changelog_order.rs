@@ -14,7 +14,6 @@ use crate::topology::{
 };
 
 /// The position of one store's changes in that order.
-#[doc(hidden)]
 pub struct ChangelogOrder {
     rank: usize,
     has_timers: bool,

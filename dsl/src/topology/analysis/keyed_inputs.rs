@@ -11,7 +11,6 @@ use crate::topology::{
 };
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct KeyedInputs {
     /// The operator's name and source line.
@@ -25,7 +24,6 @@ pub struct KeyedInputs {
     pub(in crate::topology) is_sink: bool,
 }
 
-#[doc(hidden)]
 impl KeyedInputs {
     /// Describes the problem and its fix. `counts` lists the partition counts.
     pub fn mismatch(&self, counts: &str) -> String {

@@ -11,25 +11,25 @@
 //! - `outputs` finds the tasks that write each output topic, and how far its timestamps can be behind them.
 //! - `own_updates` reorders the children of a fork or the topics of a lane.
 //! - `exact_rules` derives the rules that an exact topology applies at run time.
-pub(super) mod changelog_order;
+pub(crate) mod changelog_order;
 mod clocks;
 pub(super) mod deadlines;
 mod exact_rules;
 pub(super) mod flow;
-pub(super) mod keyed_inputs;
+pub(crate) mod keyed_inputs;
 mod order_needs;
-pub(super) mod ordering;
-pub(super) mod outputs;
+pub(crate) mod ordering;
+pub(crate) mod outputs;
 pub(super) mod own_updates;
-pub(super) mod routes;
-pub(super) mod time_dependence;
+pub(crate) mod routes;
+pub(crate) mod time_dependence;
 pub(super) mod time_flow;
 
 use std::{collections::HashMap, sync::Arc};
 
 use super::{
     ChangelogOrder, EventTime, HistoryPlan, InterleavingPlan, InternalTopic, KeyedInputs, OrderPlan, Route,
-    StoreBuilder, Subtopology, TopicRef, Topology, TopologyWriter, group,
+    StoreBuilder, Subtopology, TopicRef, TopologyPlan, TopologyWriter, group,
     node::{Node, async_settings},
     rules::{self, Plan},
     time_flow::TimeFlow,
@@ -141,61 +141,59 @@ impl Analysis {
     }
 }
 
-#[doc(hidden)]
-impl Topology {
-    /// Returns the event-time settings that the topology was built with.
-    pub fn event_time(&self) -> EventTime {
-        self.inner.event_time
-    }
-
-    pub fn order_plan(&self) -> &OrderPlan {
-        self.version
+impl<'a> TopologyPlan<'a> {
+    pub fn order_plan(self) -> &'a OrderPlan {
+        self.0
+            .version
             .as_ref()
-            .map_or(&self.inner.analysis.order, |version| &version.order)
+            .map_or(&self.0.inner.analysis.order, |version| &version.order)
     }
 
-    pub fn history_plan(&self) -> &HistoryPlan {
-        &self.inner.history
+    pub fn history_plan(self) -> &'a HistoryPlan {
+        &self.0.inner.history
     }
 
-    pub fn keyed_inputs(&self) -> &[KeyedInputs] {
-        &self.inner.analysis.keyed_inputs
+    pub fn keyed_inputs(self) -> &'a [KeyedInputs] {
+        &self.0.inner.analysis.keyed_inputs
     }
 
     /// Returns when a store's changes are logged without transactions, or `None` if they can be logged immediately.
-    pub fn changelog_order(&self, store: &str) -> Option<&ChangelogOrder> {
-        let order = self.inner.analysis.changelog_orders.get(store);
+    pub fn changelog_order(self, store: &str) -> Option<&'a ChangelogOrder> {
+        let order = self.0.inner.analysis.changelog_orders.get(store);
         order.filter(|_| !is_injected("TimerChangesNotHeld"))
     }
 
     /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order of tasks.
-    pub fn interleaving(&self) -> Vec<InterleavingPlan> {
+    pub fn interleaving(self) -> Vec<InterleavingPlan> {
         match self.is_version() {
             // A promotion stops tasks one by one, so they must not wait for each other's records.
             true => Vec::new(),
-            false => time_dependence::plan(&self.inner),
+            false => time_dependence::plan(&self.0.inner),
         }
     }
 
     /// Whether a sub-topology has windows, stream joins or other operators with a clock.
-    pub fn has_clocks(&self, subtopology: &Subtopology) -> bool {
-        subtopology.nodes.iter().any(|n| self.inner.analysis.time.has_clock(*n))
+    pub fn has_clocks(self, subtopology: &Subtopology) -> bool {
+        subtopology
+            .nodes
+            .iter()
+            .any(|n| self.0.inner.analysis.time.has_clock(*n))
     }
 
     /// Whether the topology has timers or a TTL.
-    pub fn has_deadlines(&self) -> bool {
-        self.inner.stores.iter().any(StoreBuilder::has_deadlines)
+    pub fn has_deadlines(self) -> bool {
+        self.0.inner.stores.iter().any(StoreBuilder::has_deadlines)
     }
 
     /// Returns how often time may have to advance after the input has ended, until every operator has fired its timers.
-    pub fn timer_passes(&self) -> usize {
+    pub fn timer_passes(self) -> usize {
         /// A timer that postpones another needs one more pass. In a cycle, further passes would fire new timers instead.
         const POSTPONEMENTS: usize = 1_000;
-        let (time, parts) = (&self.inner.analysis.time, self.subtopologies());
+        let (time, parts) = (&self.0.inner.analysis.time, self.0.subtopologies());
         let is_read = |topic| parts.iter().any(|part| part.sources.contains(topic));
         let mut outputs = parts.iter().flat_map(|part| &part.sinks);
         let may_cycle = outputs.any(|topic| matches!(topic, super::TopicRef::External(_)) && is_read(topic));
-        match self.inner.stores.iter().any(|store| store.timer_keys.is_some()) {
+        match self.0.inner.stores.iter().any(|store| store.timer_keys.is_some()) {
             true if may_cycle => time.due_work_nodes.len(),
             true => time.due_work_nodes.len() + POSTPONEMENTS,
             false => 0,
@@ -203,18 +201,17 @@ impl Topology {
     }
 
     /// Whether the topology has an async operator.
-    pub fn has_async(&self) -> bool {
-        self.inner.nodes.iter().any(|node| async_settings(node).is_some())
+    pub fn has_async(self) -> bool {
+        self.0.inner.nodes.iter().any(|node| async_settings(node).is_some())
     }
 
-    pub fn has_requests(&self) -> bool {
-        self.inner.nodes.iter().any(Node::stores_replies)
+    pub fn has_requests(self) -> bool {
+        self.0.inner.nodes.iter().any(Node::stores_replies)
     }
 
     /// Whether a source topic is read with `StreamsBuilder::requests`, without a repartition.
-    #[doc(hidden)]
-    pub fn reads_requests(&self, topic: &str) -> bool {
-        let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.into()));
+    pub fn reads_requests(self, topic: &str) -> bool {
+        let (nodes, topic) = (&self.0.inner.nodes, TopicRef::External(topic.into()));
         let readers = nodes.iter().filter(|node| node.source_topics().contains(&topic));
         readers
             .flat_map(|node| &node.children)

@@ -23,7 +23,6 @@ use crate::topology::{
 const ORDERED_TOPIC_PREFIX: &str = "ordered-";
 
 /// What the runtime needs to order a topology. Empty without ordering. Not a stable interface.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct OrderPlan {
     /// All source topics in declaration order, which breaks ties between equal timestamps.
@@ -36,7 +35,6 @@ pub struct OrderPlan {
 }
 
 /// Inputs of a sub-topology that are processed in event-time order.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Lane {
     pub subtopology: u32,
@@ -52,7 +50,6 @@ pub struct Lane {
 }
 
 /// One or more lanes that write to `topic` as a unit. Readers receive their records in the order that the task wrote.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Writer {
     pub topic: TopicRef,

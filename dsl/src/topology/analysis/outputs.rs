@@ -8,14 +8,13 @@ use super::ordering::after_cache;
 use crate::{
     engine::mutants::is_injected,
     topology::{
-        TopicKind, TopicRef, Topology,
+        TopicKind, TopicRef, TopologyPlan,
         node::{children, dependents, reachable_from, topic_readers, with_reachable},
         operator::Updates,
     },
 };
 
 /// How one output topic is written. Not a stable interface.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct OutputPlan {
     pub subtopologies: BTreeSet<u32>,
@@ -28,23 +27,22 @@ pub struct OutputPlan {
     pub followed: BTreeSet<Arc<str>>,
 }
 
-#[doc(hidden)]
-impl Topology {
+impl TopologyPlan<'_> {
     /// Returns the plan of each output topic. `None` stands for the topics that are chosen per record, which may be any.
-    pub fn output_plans(&self) -> BTreeMap<Option<Arc<str>>, OutputPlan> {
-        let (nodes, mut plans) = (&self.inner.nodes, BTreeMap::<_, OutputPlan>::new());
-        let cached = BTreeSet::from_iter(self.inner.stores.iter().flat_map(|store| after_cache(nodes, store)));
+    pub fn output_plans(self) -> BTreeMap<Option<Arc<str>>, OutputPlan> {
+        let (nodes, mut plans) = (&self.0.inner.nodes, BTreeMap::<_, OutputPlan>::new());
+        let cached = BTreeSet::from_iter(self.0.inner.stores.iter().flat_map(|store| after_cache(nodes, store)));
         let unobserved = Some(TopicKind::Responses { is_observed: false });
         let joins = (0..nodes.len()).filter(|n| nodes[*n].topic_kind() == unobserved);
         let joined = BTreeSet::from_iter(joins.flat_map(|n| reachable_from(nodes, n)));
-        for part in self.subtopologies().iter().filter(|_| self.event_time().is_exact()) {
+        for part in self.0.subtopologies().iter().filter(|_| self.0.event_time().is_exact()) {
             for n in part.nodes.iter().filter(|n| nodes[**n].is_sink()) {
                 let topic = match nodes[*n].sink_topic() {
                     Some(TopicRef::External(name)) => Some(name.clone()),
                     Some(_) => continue,
                     None => None,
                 };
-                let (plan, flow) = (plans.entry(topic).or_default(), &self.inner.analysis.time.flows[*n]);
+                let (plan, flow) = (plans.entry(topic).or_default(), &self.0.inner.analysis.time.flows[*n]);
                 plan.subtopologies.insert(part.id);
                 plan.is_cached |= cached.contains(n);
                 plan.skips_joined_rows |= joined.contains(n);
@@ -64,13 +62,13 @@ impl Topology {
     }
 
     /// Returns whether results depend on more than the last record of each key in a source topic.
-    pub fn needs_every_update(&self, topic: &Arc<str>) -> bool {
-        let needs = |n: &usize| self.inner.nodes[*n].operator.updates != Updates::Last;
+    pub fn needs_every_update(self, topic: &Arc<str>) -> bool {
+        let needs = |n: &usize| self.0.inner.nodes[*n].operator.updates != Updates::Last;
         self.reached_by(topic).iter().any(needs)
     }
 
-    fn reached_by(&self, topic: &Arc<str>) -> BTreeSet<usize> {
-        let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
+    fn reached_by(self, topic: &Arc<str>) -> BTreeSet<usize> {
+        let (nodes, topic) = (&self.0.inner.nodes, TopicRef::External(topic.clone()));
         let next = |n| [children(nodes, n), dependents(nodes, n)].concat();
         with_reachable(topic_readers(nodes, &topic).collect(), next)
     }

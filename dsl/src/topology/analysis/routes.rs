@@ -24,7 +24,6 @@ pub(crate) struct Route {
 }
 
 /// A [`Route`] of one application.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct KeyRoute {
     /// The full name of the repartition topic.

@@ -1,7 +1,7 @@
 //! Finds the sources whose relative order affects results, so that a stream thread can interleave them by timestamp.
 use std::collections::BTreeSet;
 
-use millstream_state::{StoreIndex, StoreKind};
+use millstream_state::{StoreKind, internal::StoreIndex};
 
 use crate::topology::{
     Subtopology, TopicRef, TopologyData,
@@ -10,7 +10,6 @@ use crate::topology::{
 };
 
 /// The rules for a sub-topology whose input is interleaved by timestamp instead of round-robin.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct InterleavingPlan {
     pub subtopology: u32,

@@ -3,7 +3,10 @@
 //! A back-fill sends the existing rows of a table to an operator that was added to it; see `backfill.rs`.
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
-use millstream_state::{NoChangelog, StateEngine, StoreSpec, TaskState};
+use millstream_state::{
+    StateEngine, StoreSpec,
+    internal::{NoChangelog, TaskState},
+};
 
 use super::backfill::{BackfillPlan, plan_backfill_with};
 use crate::engine::{GraphOptions, GraphPart, NoOutput, RawRecord, SourceIndex, TaskEnvironment, TaskGraph};
@@ -81,5 +84,5 @@ fn build_empty(topology: &Topology, part: GraphPart<'_>, task_id: &str, specs: &
         wall_clock_ms: 0,
     };
     let options = GraphOptions::standalone(part);
-    topology.instantiate(environment, options).ok()
+    topology.plan().instantiate(environment, options).ok()
 }

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use millstream_dsl::{engine::mutants, prelude::*};
+use millstream_dsl::{internal::mutants, prelude::*};
 
 use super::{Changelogs, Random, pipe_one, rolling, row_count};
 
@@ -318,7 +318,7 @@ fn late_stream_merges_with_results_without_shifting_generated_names() {
             .to("out");
         let topology = builder.build().unwrap();
         assert!(topology.describe().contains("KSTREAM-MERGE-0000000003"));
-        assert!(topology.interleaving()[0].across_tasks);
+        assert!(topology.plan().interleaving()[0].across_tasks);
         let driver = TopologyTestDriver::new(&topology).unwrap();
         assert_eq!(
             [50, 39, 40, 50].map(|time| pipe_one(&driver, "a", 0, time).unwrap()),
@@ -350,6 +350,6 @@ fn the_bytes_of_rows_and_results_match_the_recorded_digest() {
         .flat_map(|record| [record.key, record.value])
         .flatten()
         .flatten();
-    let digest = millstream_dsl::fnv::extend(0, bytes);
+    let digest = millstream_dsl::internal::fnv::extend(0, bytes);
     assert_eq!(digest, 12_539_644_252_384_821_313);
 }

@@ -13,7 +13,10 @@ mod top_n;
 use std::collections::BTreeMap;
 
 use millstream_dsl::{driver::ProducedRecord, prelude::*};
-use millstream_state::{ChangelogRecord, MemoryDisk, StateEngine, StoreIndex};
+use millstream_state::{
+    StateEngine,
+    internal::{ChangelogRecord, MemoryDisk, StoreIndex},
+};
 
 use crate::{random::Random, support::row_count};
 

@@ -35,7 +35,10 @@ fn released_rows_continue_with_the_released_results() {
         .start(&rolling(f, |r| serde_json::to_string(r).unwrap()))
         .unwrap();
     let results = (250..900).flat_map(|n| pipe_one(&driver, "a", n * n % 101, n * 1_000).unwrap().into_bytes());
-    assert_eq!(millstream_dsl::fnv::extend(0, results), 5_781_535_047_542_088_597);
+    assert_eq!(
+        millstream_dsl::internal::fnv::extend(0, results),
+        5_781_535_047_542_088_597
+    );
 }
 
 #[test]

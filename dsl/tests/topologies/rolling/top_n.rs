@@ -1,7 +1,11 @@
 //! Compares `top_n` with a model that sorts all rows of the table.
 use std::collections::BTreeMap;
 
-use millstream_dsl::{engine::mutants, operators::Numeric, prelude::*, testing::Runner};
+use millstream_dsl::{
+    internal::{mutants, testing::Runner},
+    operators::Numeric,
+    prelude::*,
+};
 
 use super::{
     Changelogs, Random,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millstream::cluster::memory::MemoryCluster;
-use millstream::cluster::{
-    Cluster, Consumer, ConsumerConfig, Fetched, Isolation, NoopWaker, OffsetToCommit, ProducerConfig, ProducerRecord,
-    StartOffset, TopicPartition,
+use millstream::{
+    cluster::{Cluster, Isolation, OffsetToCommit, StartOffset, TopicPartition},
+    internal::cluster::{Consumer, ConsumerConfig, Fetched, NoopWaker, ProducerConfig, ProducerRecord},
 };
 
 use super::{Check, OUTPUT, SOURCES};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use millstream::cluster::memory::MemoryCluster;
 use millstream::cluster::{Cluster, GroupAdmin};
+use millstream::internal::Stage;
 use millstream::prelude::Topology;
-use millstream::testing::Stage;
 use millstream::{Error, ErrorKind};
 
 use super::model::{KEYS, Model};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use millstream::testing::Stage;
+use millstream::internal::Stage;
 
 use super::model::{KEYS, Model, Rows, ids, key};
 use super::{Check, LOOKUP_CHECKED, QUERY_REJECTED, SCAN_CHECKED, SOURCES};

@@ -5,10 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use millstream::{
-    prelude::*,
-    testing::{Simulator, Stage},
-};
+use millstream::{internal::Stage, prelude::*, testing::Simulator};
 
 use super::{Case, START_MS, Setup, Suite, compare_results};
 use crate::scenarios::{REBALANCE_TIMEOUT, in_group};

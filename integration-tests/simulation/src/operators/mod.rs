@@ -13,7 +13,10 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use millstream::prelude::*;
-use millstream::testing::{Run, Simulator, Stage};
+use millstream::{
+    internal::Stage,
+    testing::{Run, Simulator},
+};
 
 use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SeedRng, commits_when_idle, guarantee, in_group, pick};

@@ -1,7 +1,10 @@
 //! Scenarios for the JoinGroup, SyncGroup, Heartbeat and LeaveGroup requests of a classic group member.
 use std::time::{Duration, Instant};
 
-use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaCluster};
+use millstream::{
+    cluster::{ErrorClass, kafka::KafkaCluster},
+    internal::cluster::classic::ClassicResponse,
+};
 
 use super::support::{Member, PROTOCOL, assert_error_code, subscription};
 use crate::support::unique;

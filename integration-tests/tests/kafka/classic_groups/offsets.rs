@@ -1,7 +1,7 @@
 //! Checks that an offset commit is rejected unless it has the group's current generation and a known member ID.
-use millstream::cluster::{
-    Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, Result,
-    TopicPartition, kafka::KafkaCluster,
+use millstream::{
+    cluster::{Cluster, ErrorClass, OffsetToCommit, Result, TopicPartition, kafka::KafkaCluster},
+    internal::cluster::{GroupClient, GroupIdentity, GroupRequest, GroupResponse},
 };
 
 use super::{

@@ -1,9 +1,9 @@
 //! Scenarios that produce, consume and use transactions. They also run with the API versions of old brokers.
 use std::time::Duration;
 
-use millstream::cluster::{
-    Cluster, Consumer, ConsumerConfig, Fetched, GroupIdentity, Isolation, OffsetToCommit, Producer, ProducerConfig,
-    StartOffset, Step, TopicPartition, kafka::KafkaCluster,
+use millstream::{
+    cluster::{Cluster, Isolation, OffsetToCommit, StartOffset, TopicPartition, kafka::KafkaCluster},
+    internal::cluster::{Consumer, ConsumerConfig, Fetched, GroupIdentity, Producer, ProducerConfig, Step},
 };
 
 use super::{support::Member, topics};

@@ -1,10 +1,12 @@
 //! Shared helpers: a classic group member with blocking calls.
 use std::time::{Duration, Instant};
 
-use millstream::cluster::{
-    ClassicMember, Cluster, ClusterError, Result,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
-    kafka::KafkaCluster,
+use millstream::{
+    cluster::{Cluster, ClusterError, Result, kafka::KafkaCluster},
+    internal::cluster::{
+        ClassicMember,
+        classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
+    },
 };
 
 use crate::support::{wait_for, waker};

@@ -5,11 +5,14 @@ use std::{
 };
 
 use millstream::{
-    cluster::{
-        Cluster, ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit,
-        RequestId, Result, SubtopologyDescription, TaskId, TaskLists, TopicInfo, TopicPartition, TopologyDescription,
+    cluster::{Cluster, ClusterError, ErrorClass, OffsetToCommit, Result, TaskId, TopicInfo, TopicPartition},
+    internal::{
+        cluster::{
+            GroupClient, GroupIdentity, GroupRequest, GroupResponse, RequestId, SubtopologyDescription, TaskLists,
+            TopologyDescription,
+        },
+        membership::{Action, MemberConfig, Membership, Timing},
     },
-    membership::{Action, MemberConfig, Membership, Timing},
 };
 use millstream_integration_tests::kafka::KafkaServer;
 

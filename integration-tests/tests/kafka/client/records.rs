@@ -6,10 +6,9 @@ use std::{
 
 use millstream::{
     Client,
-    cluster::{
-        Cluster, ConsumerConfig, ErrorClass, Fetched, Isolation, ProducerRecord, Sent, StartOffset, TopicPartition,
-    },
+    cluster::{Cluster, ErrorClass, Isolation, StartOffset, TopicPartition},
     dsl::engine::RawHeaders,
+    internal::cluster::{ConsumerConfig, Fetched, ProducerRecord, Sent},
 };
 use millstream_state::Headers;
 

@@ -4,9 +4,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream::cluster::{
-    Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, TopicInfo, TopicPartition,
-    rdkafka::KafkaCluster,
+use millstream::{
+    cluster::{Admin, Cluster, Isolation, TopicInfo, TopicPartition, rdkafka::KafkaCluster},
+    internal::cluster::{Consumer, ConsumerConfig, Fetched, Producer, ProducerConfig},
 };
 use millstream_integration_tests::kafka::KafkaServer;
 

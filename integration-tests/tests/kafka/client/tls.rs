@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream::cluster::{Cluster, ConsumerConfig, GroupRequest, Isolation, ProducerConfig, kafka::KafkaCluster};
+use millstream::{
+    cluster::{Cluster, Isolation, kafka::KafkaCluster},
+    internal::cluster::{ConsumerConfig, GroupRequest, ProducerConfig},
+};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa, KeyIdMethod,
     KeyPair, RevokedCertParams, date_time_ymd,

@@ -1,6 +1,7 @@
 //! Tests transactions with the default (native) client.
-use millstream::cluster::{
-    ErrorClass, GroupIdentity, Isolation, OffsetToCommit, Producer, StartOffset, Step, TopicPartition,
+use millstream::{
+    cluster::{ErrorClass, Isolation, OffsetToCommit, StartOffset, TopicPartition},
+    internal::cluster::{GroupIdentity, Producer, Step},
 };
 
 use super::{

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use millstream::cluster::{
-    Cluster, ClusterError, Consumer, ConsumerConfig, Fetched, Isolation, ProducerConfig, StartOffset, TopicPartition,
-    kafka::KafkaCluster,
+use millstream::{
+    cluster::{Cluster, ClusterError, Isolation, StartOffset, TopicPartition, kafka::KafkaCluster},
+    internal::cluster::{Consumer, ConsumerConfig, Fetched, ProducerConfig},
 };
 use millstream_integration_tests::{
     kafka::{KafkaServer, NewRecord, Observer, ServerConfig},

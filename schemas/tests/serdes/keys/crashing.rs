@@ -5,10 +5,12 @@ use std::sync::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use millstream::cluster::{
-    Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
-    GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Result, Sent, Step, TopicHandle, Waker,
-    memory::MemoryCluster,
+use millstream::{
+    cluster::{Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, OffsetToCommit, Result, memory::MemoryCluster},
+    internal::cluster::{
+        ClassicMember, Consumer, ConsumerConfig, GroupClient, GroupIdentity, Producer, ProducerConfig, ProducerRecord,
+        Sent, Step, TopicHandle, Waker,
+    },
 };
 
 use crate::forwarding::{Forwarding, ProducerWrapper};
@@ -99,7 +101,7 @@ impl ProducerWrapper for CrashingProducer {
         Ok(handle)
     }
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
-        let is_staged = record.key.and_then(millstream::state::unstaged).is_some();
+        let is_staged = record.key.and_then(millstream::internal::state::unstaged).is_some();
         self.trigger
             .is_armed
             .fetch_or(is_staged && Some(record.topic) == self.counts, SeqCst);

@@ -12,9 +12,9 @@ use std::{
 
 use millstream::{
     KafkaStreamsBuilder,
-    cluster::{
-        Cluster, ConsumerConfig, Fetched, GroupIdentity, GroupRequest, Isolation, OffsetToCommit, ProducerConfig,
-        ProducerRecord, StartOffset, Step, TopicPartition, Waker, memory::MemoryCluster,
+    cluster::{Cluster, Isolation, OffsetToCommit, StartOffset, TopicPartition, memory::MemoryCluster},
+    internal::cluster::{
+        ConsumerConfig, Fetched, GroupIdentity, GroupRequest, ProducerConfig, ProducerRecord, Step, Waker,
     },
     prelude::*,
 };

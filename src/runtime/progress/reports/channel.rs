@@ -11,8 +11,8 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{
-        Admin, ClusterError, ErrorClass, Producer, ProducerConfig, ProducerRecord, Result, StartOffset, Stopwatch,
-        Waker,
+        Admin, ClusterError, ErrorClass, Result, StartOffset,
+        internal::{Producer, ProducerConfig, ProducerRecord, Stopwatch, Waker},
     },
     runtime::{
         hash,

@@ -16,12 +16,12 @@ use super::{
     report::{self, Report},
 };
 use crate::{
-    cluster::{Admin, Cluster, ClusterError, ErrorClass, Isolation, ProducerConfig, Result, Step},
-    config::StreamsConfig,
-    dsl::{
-        engine::TopicRef,
-        topology::{OutputPlan, Topology},
+    cluster::{
+        Admin, Cluster, ClusterError, ErrorClass, Isolation, Result,
+        internal::{ProducerConfig, Step},
     },
+    config::StreamsConfig,
+    dsl::{engine::TopicRef, internal::OutputPlan, topology::Topology},
     runtime::{
         io::wake::{Park, ThreadWaker},
         topics::{self, Topic},
@@ -84,13 +84,13 @@ impl Chain {
 
     /// Returns whether another application can follow this one.
     pub(crate) fn can_be_followed(&self) -> bool {
-        self.config.exactly_once() && !self.topology.output_plans().is_empty()
+        self.config.exactly_once() && !self.topology.plan().output_plans().is_empty()
     }
 
     /// Returns the combined reports of the applications that `written_by` names, or what one of them lacks.
     pub(crate) fn writers(&self, admin: &mut dyn Admin) -> Result<std::result::Result<Finished, String>> {
         let mut all = Finished::default();
-        for name in BTreeSet::from_iter(self.topology.order_plan().written_by.values()) {
+        for name in BTreeSet::from_iter(self.topology.plan().order_plan().written_by.values()) {
             let Some(finished) = self.horizon.finished(name) else {
                 return Ok(Err(format!(
                     "{name} has not finished since its last start, or does not write the topic"
@@ -124,12 +124,12 @@ impl Chain {
 
     /// Returns the time of each output. A topic without a lane has no part in the clock, and counts only for its own outputs.
     fn outputs(&self, admin: &mut dyn Admin, times: &InputTimes) -> Result<BTreeMap<u64, i64>> {
-        let plans = self.topology.output_plans();
+        let plans = self.topology.plan().output_plans();
         let keys = report::output_keys(admin, &mut None, &plans)?;
         let time_of = |plan: &OutputPlan| {
             let parts = (self.topology.subtopologies().iter()).filter(|part| plan.subtopologies.contains(&part.id));
             let unordered = (parts.flat_map(|part| &part.sources))
-                .filter(|topic| self.topology.order_plan().lane_of(topic).is_none());
+                .filter(|topic| self.topology.plan().order_plan().lane_of(topic).is_none());
             let unordered = BTreeSet::from_iter(unordered.map(TopicRef::name));
             let own = times.partitions.iter().filter(|(topic, _)| unordered.contains(topic));
             (own.map(|(_, time)| *time))

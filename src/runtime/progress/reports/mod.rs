@@ -29,11 +29,8 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Admin, ClusterError, OffsetToCommit, Result, TopicPartition, Waker},
-    dsl::{
-        engine::{Stamp, mutants::is_injected},
-        topology::manifest::progress_topic,
-    },
+    cluster::{Admin, ClusterError, OffsetToCommit, Result, TopicPartition, internal::Waker},
+    dsl::internal::{Stamp, manifest::progress_topic, mutants::is_injected},
     runtime::{io::retry::AUTHORIZATION_ERRORS, shared::blueprint::Blueprint},
     task::order::{MarkerTargets, Promise, ReportedPromises, fetched_below},
 };

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     cluster::{Admin, TaskId},
-    dsl::topology::OutputPlan,
+    dsl::internal::OutputPlan,
     runtime::shared::blueprint::Blueprint,
 };
 
@@ -29,7 +29,7 @@ pub(super) struct Outputs {
 impl Outputs {
     pub(super) fn new(b: &Blueprint) -> Self {
         Self {
-            plans: b.topology.output_plans(),
+            plans: b.topology.plan().output_plans(),
             has_cache: b.config.record_cache_limit() > 0,
             skipping_inputs: BTreeSet::new(),
             keys: Vec::new(),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::report::Report;
-use crate::{dsl::engine::Stamp, task::order::Promise};
+use crate::{dsl::internal::Stamp, task::order::Promise};
 
 /// The longest time between two reports of an instance.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 
 use crate::{
-    cluster::{Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, Result, StartOffset, TopicPartition, Waker},
-    dsl::engine::repeats,
+    cluster::{
+        ErrorClass, Isolation, Result, StartOffset, TopicPartition,
+        internal::{Consumer, ConsumerConfig, Fetched, Waker},
+    },
+    dsl::internal::repeats,
     runtime::shared::blueprint::Blueprint,
 };
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{super::REQUEST_TIMEOUT, finish::Finished};
 use crate::{
     cluster::{Admin, Result, TopicId},
-    dsl::{engine::Stamp, fnv::hash64, topology::OutputPlan},
+    dsl::internal::{OutputPlan, Stamp, fnv::hash64},
     task::order::Promise,
 };
 

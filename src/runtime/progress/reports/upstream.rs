@@ -12,8 +12,8 @@ use super::{
     report::{self, OutputReport, Report},
 };
 use crate::{
-    cluster::{Admin, Isolation, Result, StartOffset, TopicPartition, Waker},
-    dsl::{engine::repeats, topology::manifest},
+    cluster::{Admin, Isolation, Result, StartOffset, TopicPartition, internal::Waker},
+    dsl::internal::{manifest, repeats},
     error::{self, Error, ErrorKind},
     log_throttle,
     runtime::{
@@ -114,7 +114,7 @@ impl Upstream {
         waker: &Arc<dyn Waker>,
     ) -> error::Result<Vec<Self>> {
         let mut outputs = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for (topic, application) in &b.topology.order_plan().written_by {
+        for (topic, application) in &b.topology.plan().order_plan().written_by {
             if **application == b.config.application_id {
                 let message = format!("{topic}: written_by names this application, which would wait for itself");
                 return Err(
@@ -122,7 +122,7 @@ impl Upstream {
                 );
             }
             let output = Output {
-                needs_every_update: b.topology.needs_every_update(topic),
+                needs_every_update: b.topology.plan().needs_every_update(topic),
                 ..Output::default()
             };
             (outputs.entry(application).or_default()).insert(topic.to_string(), output);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::{
     clock::Now,
     cluster::{self, Admin, Isolation, TopicPartition},
-    dsl::{engine::CompleteUntil, topology::Topology},
+    dsl::{internal::CompleteUntil, topology::Topology},
     log_throttle,
 };
 
@@ -36,7 +36,7 @@ pub(super) struct Completeness {
 impl Completeness {
     /// Returns `None` if no global table is versioned.
     pub(super) fn new(topology: &Topology, until: CompleteUntil) -> Option<Self> {
-        let tables = topology.versioned_global_topics();
+        let tables = topology.plan().versioned_global_topics();
         let lead_time = tables.iter().map(|(_, lead_time)| *lead_time).min()?;
         let topics: Vec<String> = tables.iter().map(|(topic, _)| topic.to_string()).collect();
         Some(Self {
@@ -86,7 +86,10 @@ fn end_offsets(topics: &[String], admin: &mut dyn Admin) -> cluster::Result<Vec<
         .iter()
         .find(|topic| !partitions.iter().any(|p| *p.topic == ***topic))
     {
-        let (class, code) = (cluster::ErrorClass::Retry, cluster::codes::UNKNOWN_TOPIC_OR_PARTITION);
+        let (class, code) = (
+            cluster::ErrorClass::Retry,
+            cluster::internal::codes::UNKNOWN_TOPIC_OR_PARTITION,
+        );
         return Err(cluster::ClusterError::new(
             class,
             code,

@@ -17,8 +17,11 @@ use super::{
     once::{DeadLetter, ExactlyOnceWriter},
 };
 use crate::{
-    cluster::{ProducerConfig, Result, Step, TaskId},
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, send_dead_letter},
+    cluster::{
+        Result, TaskId,
+        internal::{ProducerConfig, Step},
+    },
+    dsl::internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, send_dead_letter},
     metrics::counters::add,
     task::{Output, SizeLimits, TaskCollector, order::Stamper},
 };
@@ -60,7 +63,7 @@ impl DeadLetters {
 
     /// Returns whether the dead letter is written exactly once. This requires its source's own dead-letter topic.
     fn is_written_once(&self, letter: &DeadLetter) -> bool {
-        let topics = self.factory.blueprint.topology.dead_letter_topics();
+        let topics = self.factory.blueprint.topology.plan().dead_letter_topics();
         !self.falls_back.get() && topics.iter().any(|(_, source)| **source == *letter.source_topic())
     }
 

@@ -5,8 +5,14 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 use super::{Clients, GlobalThreadFactory, completeness::Completeness, dead_letters::DeadLetters};
 use crate::{
     clock::Now,
-    cluster::{ClusterError, Consumer, ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
-    dsl::engine::{CompleteUntil, DroppedRecords, GraphOptions, GraphPart, SourceIndex, TaskEnvironment, TaskGraph},
+    cluster::{
+        ClusterError, ErrorClass, Isolation, StartOffset, TopicPartition,
+        internal::{Consumer, Fetched, RecordBatch},
+    },
+    dsl::{
+        engine::DroppedRecords,
+        internal::{CompleteUntil, GraphOptions, GraphPart, SourceIndex, TaskEnvironment, TaskGraph},
+    },
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{is_too_old, keys},
@@ -16,7 +22,10 @@ use crate::{
         restore::{identity::TopicIds, tombstone_retention::TombstoneRetention},
         shared::blueprint::Blueprint,
     },
-    state::{CommittedView, GlobalReader, GlobalState, StateError, StoreIndex, StoreSpec},
+    state::{
+        StateError, StoreSpec,
+        internal::{CommittedView, GlobalReader, GlobalState, StoreIndex},
+    },
     task::{LogId, at_record},
 };
 
@@ -173,7 +182,7 @@ impl GlobalStoreLoader {
             handlers: b.config.handlers.clone(),
             wall_clock_ms: now.wall_ms,
         };
-        let graph = b.topology.instantiate(environment, options).map_err(|e| {
+        let graph = b.topology.plan().instantiate(environment, options).map_err(|e| {
             Error::new(ErrorKind::Topology, e.message.clone())
                 .operator(e.node.clone())
                 .task(TASK)

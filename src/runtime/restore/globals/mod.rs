@@ -24,15 +24,18 @@ use loader::GlobalStoreLoader;
 
 use crate::{
     clock::Now,
-    cluster::{Admin, Consumer, ConsumerConfig, Stopwatch, Waker},
-    dsl::engine::CompleteUntil,
+    cluster::{
+        Admin,
+        internal::{Consumer, ConsumerConfig, Stopwatch, Waker},
+    },
+    dsl::internal::CompleteUntil,
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     runtime::{
         Next,
         shared::{blueprint::Blueprint, stop_flags::UncaughtAction},
     },
-    state::{GlobalReader, StateError},
+    state::{StateError, internal::GlobalReader},
 };
 
 const BACKOFF: Duration = Duration::from_millis(100);

@@ -8,10 +8,10 @@ use std::{collections::BTreeMap, rc::Rc, time::Duration};
 use super::{GlobalThreadFactory, dead_letters::connect};
 use crate::{
     cluster::{
-        ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId,
-        Result, Step, TopicPartition,
+        ClusterError, ErrorClass, OffsetToCommit, Result, TopicPartition,
+        internal::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
     },
-    dsl::engine::{OutgoingRecord, SinkTopic, send_dead_letter},
+    dsl::internal::{OutgoingRecord, SinkTopic, send_dead_letter},
     metrics::counters::add,
     state::Headers,
     task::{Output, TaskCollector},

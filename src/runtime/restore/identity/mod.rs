@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{
     cluster::{
-        Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
+        Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition,
+        internal::codes::GROUP_AUTHORIZATION_FAILED,
     },
     dsl::{
         engine::TopicRef,
@@ -26,7 +27,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     restore::Changelog,
     runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::topology::backup_group},
-    state::TaskDatabase,
+    state::internal::TaskDatabase,
     task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
 

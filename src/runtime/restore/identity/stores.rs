@@ -5,10 +5,13 @@
 
 use super::{TaskLogMetadata, TopicIds};
 use crate::{
-    dsl::engine::repeats,
+    dsl::internal::repeats,
     error::{Error, ErrorKind},
     restore::Changelog,
-    state::{StateError, StoreIndex, TaskDatabase},
+    state::{
+        StateError,
+        internal::{StoreIndex, TaskDatabase},
+    },
     task::{Lineage, LogId},
 };
 

@@ -30,10 +30,13 @@ use super::{
 use crate::runtime::progress::{HorizonTracker, SharedHorizon};
 use crate::{
     clock::Now,
-    cluster::{Admin, Cluster, Consumer, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
+    cluster::{
+        Admin, Cluster, Isolation, OffsetToCommit, TaskId, TopicPartition,
+        internal::{Consumer, Waker},
+    },
     config::StreamsConfig,
     dsl::{
-        engine::{ExpiredResults, repeats},
+        internal::{ExpiredResults, repeats},
         topology::{Subtopology, Topology},
     },
     error::{Error, ErrorKind, Result},
@@ -47,7 +50,10 @@ use crate::{
         shared::{blueprint::Blueprint, patterns::Patterns, state_machine::StateMachine},
         topics::Completeness,
     },
-    state::{StateEngine, StateError, StoreIndex, StoreSpec, TaskDatabase},
+    state::{
+        StateEngine, StateError, StoreSpec,
+        internal::{StoreIndex, TaskDatabase},
+    },
     task::{CommittedInput, Lineage, LoggedStores, task_name},
 };
 

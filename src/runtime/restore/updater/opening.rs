@@ -10,7 +10,8 @@ use crate::{
     clock::{Now, before},
     cluster::{Isolation, TopicPartition},
     dsl::{
-        engine::{ExpiredResults, OffsetReset, SourceIndex, TopicRef},
+        engine::{OffsetReset, TopicRef},
+        internal::{ExpiredResults, SourceIndex},
         topology::Subtopology,
     },
     error::{Error, ErrorKind, Result},
@@ -21,7 +22,7 @@ use crate::{
         restore::{history::HistoryInputs, identity::TaskLogMetadata, lookups::Lookups, source_tables::SourceTable},
         shared::role::require_no_role,
     },
-    state::{StoreIndex, TaskDatabase},
+    state::internal::{StoreIndex, TaskDatabase},
     task::{CommittedInput, order::version::VersionMarks, task_name},
 };
 
@@ -101,7 +102,9 @@ impl StateUpdater {
         let (parts, task) = (&mut self.parts, request.task);
         // This instance may have started before the journal was switched on.
         let mut committed = inputs.iter().filter_map(|input| input.committed.as_ref());
-        if !parts.topology.is_version() && committed.any(|(_, metadata)| VersionMarks::of_offset(metadata).step > 0) {
+        if !parts.topology.plan().is_version()
+            && committed.any(|(_, metadata)| VersionMarks::of_offset(metadata).step > 0)
+        {
             require_no_role(parts.admin.as_mut(), &parts.application_id)?;
         }
         for input in inputs.iter().filter(|input| input.committed.is_none()) {

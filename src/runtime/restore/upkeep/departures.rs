@@ -10,7 +10,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::REQUEST_TIMEOUT;
 use crate::{
-    cluster::{self, GroupAdmin, Producer, ProducerConfig, Step, Waker},
+    cluster::{
+        self, GroupAdmin,
+        internal::{Producer, ProducerConfig, Step, Waker},
+    },
     runtime::{
         Next,
         shared::{blueprint::Blueprint, ids::transactional_id_of},
@@ -58,7 +61,7 @@ impl Departures {
         if epoch.is_some() && epoch != self.epoch && self.retry_at <= now {
             match self.fence_departed(now) {
                 Ok(()) => self.epoch = epoch,
-                Err(error) if error.code == cluster::codes::UNSUPPORTED_VERSION => {
+                Err(error) if error.code == cluster::internal::codes::UNSUPPORTED_VERSION => {
                     tracing::warn!(
                         %error,
                         "the cluster does not describe its groups, so the open transaction of an instance that dies \

@@ -7,12 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     cluster::Admin,
-    dsl::{
-        engine::repeats,
-        topology::{
-            changes::{manifest_of, topics_without_values},
-            manifest::{Manifest, compare},
-        },
+    dsl::internal::{
+        changes::{manifest_of, topics_without_values},
+        manifest::{Manifest, compare},
+        repeats,
     },
     error::{Error, ErrorKind},
     runtime::{

@@ -18,7 +18,7 @@ use replicas::ReplicationCheck;
 
 use super::updater::earlier_wakeup;
 use crate::{
-    cluster::{self, Admin, Waker},
+    cluster::{self, Admin, internal::Waker},
     runtime::{Next, shared::blueprint::Blueprint, topics::Completeness},
 };
 

@@ -13,7 +13,7 @@ use super::{PeriodicTimer, REQUEST_TIMEOUT};
 use crate::{
     cluster::{
         Admin, ClusterError, TopicPartition,
-        codes::{OFFSET_OUT_OF_RANGE, UNSUPPORTED_VERSION},
+        internal::codes::{OFFSET_OUT_OF_RANGE, UNSUPPORTED_VERSION},
     },
     dsl::topology::Topology,
     runtime::{
@@ -36,7 +36,7 @@ impl PurgeableOffsets {
     pub(crate) fn new(topology: &Topology, application_id: &str) -> Self {
         Self {
             topics: repartition_topics(topology, application_id)
-                .chain(topology.history_plan().history_topics(application_id))
+                .chain(topology.plan().history_plan().history_topics(application_id))
                 .map(Arc::from)
                 .collect(),
             committed: Mutex::default(),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Records;
 use crate::{
-    dsl::fnv,
+    dsl::internal::fnv,
     error::{Error, ErrorKind, Result},
     runtime::io::writer::SourceRecord,
 };

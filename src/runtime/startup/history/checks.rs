@@ -45,7 +45,7 @@ pub(super) fn check_source_is_complete(
     let bounds = session.bounds(&[source.to_owned()], Isolation::ReadUncommitted)?;
     for (partition, range) in bounds
         .iter()
-        .filter(|(_, range)| range.start > 0 && topology.inherited_since(source).is_none())
+        .filter(|(_, range)| range.start > 0 && topology.plan().inherited_since(source).is_none())
     {
         if !history_covers_deleted(session.admin, partition, cut_over, wall_ms)? {
             return Err(Failure::Fatal(gap_error(partition, range.start, cut_over)));

@@ -4,10 +4,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::{
-        engine::TopicRef,
-        topology::{Topology, changes::event_times},
-    },
+    dsl::{engine::TopicRef, internal::changes::event_times, topology::Topology},
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
@@ -104,7 +101,7 @@ impl Overlap {
             let error = Error::new(ErrorKind::Configuration, message).at(topic, partition).offset(offset).advised(
                 "supply an export that reaches the cut-over, or run `millstream reset` and choose a cut-over within the export",
             );
-            if topology.refuses_missing_history() {
+            if topology.plan().refuses_missing_history() {
                 return Err(Failure::Fatal(error));
             }
             tracing::warn!(%error, "the history has a gap; a corrected one needs `millstream reset`");

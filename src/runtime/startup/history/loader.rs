@@ -14,9 +14,9 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Cluster, Isolation, NoopWaker},
+    cluster::{Cluster, Isolation, internal::NoopWaker},
     config::StreamsConfig,
-    dsl::topology::{HistoryPlan, Topology},
+    dsl::{internal::HistoryPlan, topology::Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
         io::{
@@ -91,7 +91,7 @@ impl Loader {
             cluster: cluster.clone(),
             source: source.clone(),
             topic: HistoryPlan::prefix(&config.application_id) + source,
-            cut_over: topology.history_plan().cut_over.unwrap_or(0),
+            cut_over: topology.plan().history_plan().cut_over.unwrap_or(0),
             partitions: None,
             history,
             batches: None,
@@ -136,7 +136,12 @@ impl Loader {
                 session.timer.now().wall_ms,
             )?;
             self.overlap = Overlap::read(session, &self.topology, &self.source, self.cut_over).await?;
-            if self.topology.history_plan().keeps_state_by_partition(&self.source) {
+            if self
+                .topology
+                .plan()
+                .history_plan()
+                .keeps_state_by_partition(&self.source)
+            {
                 self.sample = KeySample::take(session, &self.source).await?;
             }
         }

@@ -51,7 +51,7 @@ impl WarmStart {
         mut histories: Histories,
         batch_rows: usize,
     ) -> Result<Self> {
-        let plan = topology.history_plan();
+        let plan = topology.plan().history_plan();
         if plan.cut_over.is_some() && config.isolation() != Isolation::ReadCommitted {
             let message = "history is loaded in transactions, and the application would also read the aborted ones";
             return Err(Error::new(ErrorKind::Configuration, message)

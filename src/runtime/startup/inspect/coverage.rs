@@ -7,7 +7,8 @@ use crate::{
     cluster::{Isolation, OffsetToCommit, TopicPartition},
     dsl::{
         engine::{OffsetReset, TopicRef},
-        topology::{Topology, changes, manifest::Manifest},
+        internal::{changes, manifest::Manifest},
+        topology::Topology,
     },
     runtime::{
         REQUEST_TIMEOUT,
@@ -157,12 +158,12 @@ impl Source<'_> {
     async fn inspect(&self, session: &mut Session<'_>) -> AttemptResult<Option<(i64, Cause)>> {
         let committed = session.last_committed(&self.names).await?;
         let processed = committed.values().map(partition_time).max().filter(|time| *time >= 0);
-        let history = self.topology.history_plan();
+        let history = self.topology.plan().history_plan();
         let cut_over = history.cut_over.filter(|_| history.topics.contains(self.topic.name()));
         let merged = processed
             .filter(|_| self.is_newly_merged)
             .map(|time| (time.saturating_add(1), Cause::Merged));
-        if let Some(since) = self.topology.inherited_since(self.topic.name()) {
+        if let Some(since) = self.topology.plan().inherited_since(self.topic.name()) {
             return Ok(merged.max((Some(since) > cut_over).then_some((since, Cause::Journal))));
         }
         let is_new = !self.is_known && processed.is_none() && cut_over.is_none();

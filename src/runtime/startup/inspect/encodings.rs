@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, ops::Range};
 use super::survey::SAMPLE_RECORDS;
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::topology::{
-        StoreDefinition, Topology,
-        changes::{store_keys, unconvertible_keys},
+    dsl::{
+        internal::changes::{store_keys, unconvertible_keys},
+        topology::{StoreDefinition, Topology},
     },
     error::{Error, ErrorKind},
     restore::PlacementScan,

@@ -5,7 +5,7 @@
 
 use super::survey::PlacementSurvey;
 use crate::{
-    dsl::topology::{Subtopology, changes},
+    dsl::{internal::changes, topology::Subtopology},
     error::{Error, ErrorKind},
     runtime::{
         io::retry::AttemptResult,

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
-        engine::{OffsetReset, partition_of_hash},
-        topology::{PlacedInput, Topology},
+        engine::OffsetReset,
+        internal::{PlacedInput, partition_of_hash},
+        topology::Topology,
     },
     error::Result,
     runtime::{
@@ -25,13 +26,18 @@ pub(super) async fn take(
     session: &mut Session<'_>,
     topology: &Topology,
 ) -> AttemptResult<Result<BTreeMap<String, InputSample>>> {
-    let topics = Vec::from_iter(topology.placed_inputs().map(|input| input.topic.name().to_string()));
+    let topics = Vec::from_iter(
+        topology
+            .plan()
+            .placed_inputs()
+            .map(|input| input.topic.name().to_string()),
+    );
     let (mut committed, mut samples) = (session.last_committed(&topics).await?, BTreeMap::new());
     if let Some(old) = session.config.move_state_from.as_ref().filter(|_| committed.is_empty()) {
         // A dry run has not copied the offsets.
         committed = session.committed(old)?;
     }
-    for (topic, input) in topics.into_iter().zip(topology.placed_inputs()) {
+    for (topic, input) in topics.into_iter().zip(topology.plan().placed_inputs()) {
         match sample(session, &input, &committed).await {
             // An offline partition must not prevent a restart. The tasks check every record anyway.
             Err(Failure::Retriable(error) | Failure::Pending(error)) if !committed.is_empty() => return Ok(Err(error)),

@@ -18,7 +18,10 @@ use super::{
     session::{Offsets, Session, tails},
 };
 use crate::{
-    cluster::{Isolation, codes::UNSUPPORTED_VERSION, derivation::all_inputs},
+    cluster::{
+        Isolation,
+        internal::{codes::UNSUPPORTED_VERSION, derivation::all_inputs},
+    },
     dsl::topology::Topology,
     error::Result,
     runtime::{
@@ -193,7 +196,7 @@ async fn count(session: &mut Session<'_>, topology: &Topology, what: &Counted) -
             partitions,
         } => {
             let is_misplaced = |partition, key: &[u8]| {
-                let key = crate::dsl::store::record_key(topology, store, key);
+                let key = crate::dsl::internal::record_key(topology, store, key);
                 key.is_some_and(|key| partition_of(&key, *partitions) != partition)
             };
             count_rows(session, topic, SAMPLE_RECORDS, is_misplaced).await

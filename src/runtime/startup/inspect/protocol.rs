@@ -7,11 +7,13 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    cluster::{self, Cluster, ErrorClass, GroupAdmin, GroupKind, codes::UNSUPPORTED_VERSION},
+    cluster::{self, Cluster, ErrorClass, GroupAdmin, GroupKind, internal::codes::UNSUPPORTED_VERSION},
     config::{GroupProtocol, StreamsConfig},
     error::{Error, ErrorKind, Result},
     runtime::{
-        io::retry::AUTHORIZATION_ERRORS, io::start_metadata, shared::topology::backup_group, startup::steps::Timer,
+        io::{retry::AUTHORIZATION_ERRORS, start_metadata},
+        shared::topology::backup_group,
+        startup::steps::Timer,
     },
 };
 

@@ -12,8 +12,9 @@ use std::{
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
-        engine::{TopicRef, murmur2},
-        topology::{KeyRoute, StoreKeys, Subtopology, Topology, changes},
+        engine::TopicRef,
+        internal::{KeyRoute, StoreKeys, changes, murmur2},
+        topology::{Subtopology, Topology},
     },
     restore::{Finding, PlacementScan},
     runtime::{

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     clock::millis,
     cluster::{self, Admin, Isolation},
-    dsl::{engine::repeats, topology::Topology},
+    dsl::{internal::repeats, topology::Topology},
     runtime::REQUEST_TIMEOUT,
 };
 
@@ -30,6 +30,7 @@ const REQUIRED_TOPIC_CONFIGS: [(&str, &str, &str); 4] = [
 pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) -> cluster::Result<Vec<String>> {
     let topics = Vec::from_iter(
         topology
+            .plan()
             .versioned_global_topics()
             .iter()
             .map(|(topic, _)| topic.to_string()),
@@ -53,7 +54,7 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
         }
     }
     let is_exact = topology.event_time().is_exact();
-    if topology.refuses_missing_history() || !is_exact {
+    if topology.plan().refuses_missing_history() || !is_exact {
         found.extend(deleted_versions(admin, &topics).or_else(|error| if is_exact { Err(error) } else { Ok(None) })?);
     }
     Ok(found)
@@ -91,7 +92,7 @@ fn with_short_retention(admin: &mut dyn Admin, topology: &Topology) -> Vec<Strin
             )
         })
     };
-    let plan = topology.order_plan();
+    let plan = topology.plan().order_plan();
     let problems = Vec::from_iter(plan.sort_bounds.iter().filter_map(|(topic, bound)| check(topic, bound)));
     if let Some(longest) = plan.sort_bounds.values().max() {
         let others = (plan.sources.iter())
@@ -117,7 +118,13 @@ fn deleted_versions(admin: &mut dyn Admin, topics: &[String]) -> cluster::Result
 }
 
 fn without_arrival_times(admin: &mut dyn Admin, topology: &Topology) -> cluster::Result<Vec<String>> {
-    let topics = Vec::from_iter(topology.broker_time_topics().iter().map(|topic| topic.to_string()));
+    let topics = Vec::from_iter(
+        topology
+            .plan()
+            .broker_time_topics()
+            .iter()
+            .map(|topic| topic.to_string()),
+    );
     if topics.is_empty() {
         return Ok(Vec::new());
     }

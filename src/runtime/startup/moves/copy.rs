@@ -11,7 +11,7 @@ use super::{
     rows::{Store, read},
 };
 use crate::{
-    cluster::{Isolation, NoopWaker, OffsetToCommit},
+    cluster::{Isolation, OffsetToCommit, internal::NoopWaker},
     runtime::{
         io::{
             positions::PositionReader,
@@ -20,7 +20,7 @@ use crate::{
         },
         startup::session::{BATCH_OFFSETS, Session},
     },
-    state::{ChangelogFormat, StoreKind},
+    state::{StoreKind, internal::ChangelogFormat},
     task::retention_tombstone_key,
 };
 
@@ -53,7 +53,7 @@ impl Progress {
 
     /// Reads the stored progress after open transactions have completed.
     pub(super) async fn read_latest(session: &mut Session<'_>) -> AttemptResult<Option<Self>> {
-        let topic = crate::dsl::topology::HistoryPlan::positions_topic(&session.config.application_id);
+        let topic = crate::dsl::internal::HistoryPlan::positions_topic(&session.config.application_id);
         match session.bounds(&[topic], Isolation::ReadUncommitted)?.is_empty() {
             true => Ok(None),
             false => Self::read_to(session, Isolation::ReadUncommitted).await,

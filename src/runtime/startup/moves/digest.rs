@@ -4,7 +4,7 @@ use rustc_hash::FxHashMap;
 
 use crate::{
     runtime::{hash, io::writer::SourceRecord},
-    state::{ChangelogFormat, StoreKind},
+    state::{StoreKind, internal::ChangelogFormat},
 };
 
 /// The maximum number of rows in memory. With more rows, the checksum covers only a sample, chosen by key hash.

@@ -19,8 +19,8 @@ use plan::Plan;
 use super::session::{Session, poll_to_completion};
 use crate::{
     dsl::{
-        operators::request_headers::METADATA_MAX_AGE,
-        topology::{Topology, moves::Obstacle},
+        internal::{moves::Obstacle, request_headers::METADATA_MAX_AGE},
+        topology::Topology,
     },
     error::{Error, ErrorKind, Result},
     runtime::{
@@ -155,7 +155,7 @@ impl StateMove<'_> {
         for store in &plan.stores {
             store.verify(&mut self.session).await?;
         }
-        if self.topology.has_requests() {
+        if self.topology.plan().has_requests() {
             // A client that still partitions by the old count sends its request to a task without the state. Wait until
             // clients have refreshed their metadata, so that the next `plan` finds all such requests.
             timer

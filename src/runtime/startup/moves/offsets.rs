@@ -10,10 +10,11 @@ use crate::{
     cluster::{Isolation, OffsetToCommit, TopicPartition},
     dsl::{
         engine::TopicRef,
-        topology::{
-            Subtopology, changes,
+        internal::{
+            changes,
             moves::{Growth, Obstacle},
         },
+        topology::Subtopology,
     },
     runtime::{
         REQUEST_TIMEOUT, connectors::sink_offset::with_first_group, io::retry::AttemptResult,
@@ -168,7 +169,7 @@ impl StateMove<'_> {
         }
         match unread {
             0 => Ok(false),
-            _ if self.topology.reads_requests(topic) => Ok(true),
+            _ if self.topology.plan().reads_requests(topic) => Ok(true),
             _ => Err(rejection(
                 format!("{topic} has {unread} unprocessed records in their old partitions"),
                 "let the old application process them through a repartition topic with the old count, as in \

@@ -6,17 +6,18 @@ use super::{RESTART_ADVICE, StateMove, copy::Progress, rejection, rows::Store, s
 use crate::{
     cluster::{
         Isolation, OffsetToCommit, TopicInfo,
-        derivation::{derive, inputs},
+        internal::derivation::{derive, inputs},
     },
     config::TopologyChanges,
     dsl::{
         engine::TopicRef,
-        fnv::hash64,
-        topology::{
-            Subtopology, changes,
+        internal::{
+            changes,
+            fnv::hash64,
             manifest::{Exposure, compare},
             moves::Growth,
         },
+        topology::Subtopology,
     },
     error::{Error, ErrorKind},
     runtime::{

@@ -6,7 +6,7 @@
 use super::{StateMove, plan::Inventory, rejection};
 use crate::{
     cluster::Isolation,
-    dsl::operators::request_headers::{CORRELATION_ID, REQUEST_ID},
+    dsl::internal::request_headers::{CORRELATION_ID, REQUEST_ID},
     runtime::{
         io::{retry::AttemptResult, writer::SourceRecord},
         startup::session::partitions_of,

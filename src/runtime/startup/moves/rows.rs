@@ -12,7 +12,7 @@ use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
         engine::RawRecord,
-        topology::moves::{DerivedRows, Destination, Obstacle, StoreMove},
+        internal::moves::{DerivedRows, Destination, Obstacle, StoreMove},
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -24,7 +24,10 @@ use crate::{
         },
         startup::session::Session,
     },
-    state::{ChangelogFormat, ChangelogRecord, Headers, LiveRows, StoreKind, TaskDatabase, is_reload_marker, unstaged},
+    state::{
+        Headers, StoreKind,
+        internal::{ChangelogFormat, ChangelogRecord, LiveRows, TaskDatabase, is_reload_marker, unstaged},
+    },
     task::partition_of,
 };
 

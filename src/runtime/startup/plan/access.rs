@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{Context, Plan, output_topics};
 use crate::{
-    dsl::{engine::TopicRef, topology::manifest::progress_topic},
+    dsl::{engine::TopicRef, internal::manifest::progress_topic},
     runtime::shared::topology::{backup_group, external_names},
 };
 
@@ -93,7 +93,7 @@ pub(super) fn acls(cx: Context<'_>, plan: &Plan) -> Vec<Acl> {
         acls.require(TOPICS, &prefix, "READ WRITE DESCRIBE_CONFIGS", purpose);
         acls.require(TRANSACTIONS, &prefix, "WRITE", purpose);
     }
-    for other in BTreeSet::from_iter(cx.topology.order_plan().written_by.values()) {
+    for other in BTreeSet::from_iter(cx.topology.plan().order_plan().written_by.values()) {
         let (prefix, purpose) = (
             format!("{other}-millstream-"),
             "following the application that writes an input",

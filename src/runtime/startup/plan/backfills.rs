@@ -11,9 +11,9 @@ use std::{
 
 use super::{Context, Plan, review::Review};
 use crate::{
-    dsl::topology::{
-        Subtopology,
-        changes::{BackfillPlan, CommittedTask, predict_backfill},
+    dsl::{
+        internal::changes::{BackfillPlan, CommittedTask, predict_backfill},
+        topology::Subtopology,
     },
     runtime::{
         restore::source_tables::is_restored,
@@ -88,7 +88,7 @@ fn simulate(
                 }
             }
         }
-        let topic = cx.topology.source_table_topic(name);
+        let topic = cx.topology.plan().source_table_topic(name);
         if let Some(source) =
             topic.and_then(|topic| subtopology.sources.iter().position(|s| *s.full_name(id) == **topic))
         {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     config::TopologyChanges,
-    dsl::topology::changes,
+    dsl::internal::changes,
     error::{Error, ErrorKind},
     runtime::{
         shared::topology::internal_names,

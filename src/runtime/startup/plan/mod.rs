@@ -28,12 +28,14 @@ use super::{
     version::Registration,
 };
 use crate::{
-    cluster::{TopologyDescription, derivation::declare_existing},
+    cluster::internal::{TopologyDescription, derivation::declare_existing},
     config::StreamsConfig,
-    dsl::topology::{
-        Topology,
-        changes::feature_sources,
-        manifest::{Exposure, Manifest},
+    dsl::{
+        internal::{
+            changes::feature_sources,
+            manifest::{Exposure, Manifest},
+        },
+        topology::Topology,
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -226,7 +228,13 @@ impl Plan {
 fn output_topics(topology: &Topology) -> Vec<String> {
     let sinks = topology.subtopologies().iter().flat_map(|s| &s.sinks);
     let mut topics: Vec<String> = external_names(sinks).collect();
-    topics.extend(topology.dead_letter_topics().iter().map(|(topic, _)| topic.to_string()));
+    topics.extend(
+        topology
+            .plan()
+            .dead_letter_topics()
+            .iter()
+            .map(|(topic, _)| topic.to_string()),
+    );
     topics.sort();
     topics.dedup();
     topics

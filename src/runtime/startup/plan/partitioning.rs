@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Context, Plan};
 use crate::{
-    cluster::{
+    cluster::internal::{
         derivation::derive,
         layout::{Layout, configure},
     },
@@ -18,7 +18,7 @@ use crate::{
 pub(super) fn count_to_keep(cx: Context<'_>, topic: &str) -> Option<i32> {
     let (id, counts) = (&cx.config.application_id, &cx.facts.counts);
     let of_state = || {
-        let mut inputs = cx.topology.input_repartitions();
+        let mut inputs = cx.topology.plan().input_repartitions();
         let (_, reader) = inputs.find(|(input, _)| input.full_name(id) == topic)?;
         let mut stores = reader.stores.iter();
         stores.find_map(|store| counts.get(&store.changelog.as_ref()?.full_name(id)))
@@ -30,7 +30,7 @@ pub(super) fn count_to_keep(cx: Context<'_>, topic: &str) -> Option<i32> {
 /// operators in between.
 pub(super) fn declare_reply_topics(cx: Context<'_>, plan: &mut Plan) {
     let (id, parts) = (&cx.config.application_id, cx.topology.subtopologies());
-    for (_, retries) in cx.topology.reply_stores() {
+    for (_, retries) in cx.topology.plan().reply_stores() {
         let Some(store) = parts.iter().find(|part| part.sources.contains(retries)) else {
             continue;
         };
@@ -100,7 +100,7 @@ pub(super) fn check_internal_topics(cx: Context<'_>, plan: &mut Plan) {
 /// `new()` only warns, because a running application may be correct: its topics may have no key in common.
 pub(super) fn check_keyed_inputs(cx: Context<'_>, plan: &mut Plan) -> Known {
     let (topology, application_id, counts) = (cx.topology, &cx.config.application_id, counts(cx, plan));
-    for keyed in topology.keyed_inputs() {
+    for keyed in topology.plan().keyed_inputs() {
         let names = keyed.topics.iter().map(|topic| topic.full_name(application_id));
         let known: Vec<_> = names.filter_map(|name| counts.get_key_value(&name)).collect();
         if known.windows(2).all(|pair| pair[0].1 == pair[1].1) {

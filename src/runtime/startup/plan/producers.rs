@@ -15,7 +15,7 @@ const MAX_STRAY_PERCENT: usize = 10;
 const MIN_RECORDS: usize = 10;
 
 pub(super) fn check(cx: Context<'_>, plan: &mut Plan) -> Known {
-    for input in cx.topology.placed_inputs() {
+    for input in cx.topology.plan().placed_inputs() {
         let topic = input.topic.name();
         let samples = match cx.facts.input_samples.as_ref().ok_or(Unknown::InputSamples)? {
             Ok(samples) => samples,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Action, Plan, review::Review, risks::input_offset_sum};
 use crate::{
-    dsl::topology::manifest::{self, Retired},
+    dsl::internal::manifest::{self, Retired},
     error::ErrorKind,
     runtime::{
         io::manifests::{StoredManifest, UnrecordedManifest},

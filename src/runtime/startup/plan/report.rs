@@ -167,7 +167,7 @@ fn fate(cx: Context<'_>, plan: &Plan, store: &StoreDefinition) -> Known<String> 
         "kept".to_owned()
     } else if let Some(topic) = &store.source_changelog {
         format!("restored from {topic}")
-    } else if let Some(topic) = cx.topology.source_table_topic(name)
+    } else if let Some(topic) = cx.topology.plan().source_table_topic(name)
         && changelog.is_some()
         && has_read(topic)?
     {

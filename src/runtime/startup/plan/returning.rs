@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::{Action, Plan, changed, review::Review};
 use crate::{
     cluster::OffsetToCommit,
-    dsl::topology::changes,
+    dsl::internal::changes,
     runtime::startup::{facts::Known, session::Offsets},
     task::CommittedMetadata,
 };

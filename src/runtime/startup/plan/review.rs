@@ -3,9 +3,9 @@
 
 use super::{CHANGES_DISABLED, Context, Plan, changed, format_list, risks};
 use crate::{
-    cluster::{GroupDescription, derivation::all_inputs},
+    cluster::{GroupDescription, internal::derivation::all_inputs},
     config::TopologyChanges,
-    dsl::topology::{
+    dsl::internal::{
         HistoryPlan,
         manifest::{Change, Changelog, Manifest, Risk, Verdict, compare},
     },

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Plan, partitioning, review::Review};
 use crate::{
     cluster::OffsetToCommit,
-    dsl::topology::{
+    dsl::internal::{
         HistoryPlan, changes,
         manifest::{Risk, Store},
     },

@@ -2,8 +2,8 @@
 
 use super::{Action, Context, Plan, changed, partitioning, review::Review};
 use crate::{
-    cluster::layout::MISSING_INTERNAL_TOPICS,
-    dsl::topology::{
+    cluster::internal::layout::MISSING_INTERNAL_TOPICS,
+    dsl::internal::{
         HistoryPlan,
         manifest::{self, Danger, Exposure},
     },
@@ -111,7 +111,7 @@ fn repair(found: Vec<(Topic, Settings)>) -> Option<Action> {
 
 /// Sets the topics of the plan. Returns whether the missing changelogs and repartition topics can be created now.
 fn list(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Plan) -> Known<bool> {
-    let (config, counts, history) = (cx.config, &cx.facts.counts, cx.topology.history_plan());
+    let (config, counts, history) = (cx.config, &cx.facts.counts, cx.topology.plan().history_plan());
     let (id, layout) = (
         &config.application_id,
         partitioning::layout(cx, plan).unwrap_or_default(),

@@ -139,7 +139,7 @@ fn journal_retention(session: &mut Session<'_>, topology: &Topology) -> AttemptR
     for id in without_role.filter(|_| topology.event_time().is_exact()) {
         require_no_role(session.admin, id)?;
     }
-    if let Some(obstacle) = config.journal.and_then(|_| topology.journal_obstacle()) {
+    if let Some(obstacle) = config.journal.and_then(|_| topology.plan().journal_obstacle()) {
         let message = format!("the application cannot keep a journal: {obstacle}");
         return Err(Error::new(ErrorKind::Configuration, message).into());
     }
@@ -149,7 +149,7 @@ fn journal_retention(session: &mut Session<'_>, topology: &Topology) -> AttemptR
 /// The records that a follower has yet to sort are only in the followed journal, so that needs the retention of a sorted source.
 fn check_sort_bounds(topology: &Topology, service: &Service, own: (&String, &Version)) -> Result<(), Error> {
     let followed = (own.1.follows.as_ref()).and_then(|follows| service.versions.get_key_value(&follows.version));
-    let bounds = topology.order_plan().sort_bounds.iter();
+    let bounds = topology.plan().order_plan().sort_bounds.iter();
     let Some((topic, bound)) = bounds.max_by_key(|(_, bound)| **bound) else {
         return Ok(());
     };
@@ -189,7 +189,7 @@ fn check_follower(service: &Service, version: &Version, connectors: &ConnectorSe
 impl Registration {
     pub(super) fn adapt(&self, topology: &Topology) -> Topology {
         let inherited = self.version.origins.iter().filter(|(_, origin)| origin.is_inherited);
-        topology.as_version(
+        topology.plan().as_version(
             inherited
                 .map(|(topic, origin)| (topic.clone(), origin.whole_since))
                 .collect(),

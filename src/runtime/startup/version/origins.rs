@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use super::topics::{journal, setting};
 use crate::{
     cluster::{Isolation, TopicPartition},
-    dsl::topology::{
-        Topology,
-        manifest::{Exposure, Manifest},
+    dsl::{
+        internal::manifest::{Exposure, Manifest},
+        topology::Topology,
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -164,7 +164,11 @@ pub(super) async fn own_origin(
     (topic, has_gap): (&String, bool),
     followed: Option<(&String, &Version)>,
 ) -> AttemptResult<Origin> {
-    let (source, history, config) = (head(session, topic).await?, topology.history_plan(), session.config);
+    let (source, history, config) = (
+        head(session, topic).await?,
+        topology.plan().history_plan(),
+        session.config,
+    );
     let cut_over = history.cut_over.filter(|_| history.topics.contains(topic.as_str()));
     let mut origin = Origin {
         began_ms: session.timer.now().wall_ms,
@@ -260,12 +264,17 @@ async fn inherited_origin(
     topic: &String,
     journal: &Head,
 ) -> AttemptResult<Origin> {
-    let (source, history) = (head(session, topic).await?, topology.history_plan());
+    let (source, history) = (head(session, topic).await?, topology.plan().history_plan());
     let (before, partitions) = (
         live.origins.get(topic).copied().unwrap_or_default(),
         source.starts.len() as i32,
     );
-    if before.partitions < partitions && topology.placed_inputs().any(|input| **input.topic.name() == **topic) {
+    if before.partitions < partitions
+        && topology
+            .plan()
+            .placed_inputs()
+            .any(|input| **input.topic.name() == **topic)
+    {
         let message = format!(
             "{topic} has gained partitions, so a key has records in several; read it with Consumed::repartition()"
         );

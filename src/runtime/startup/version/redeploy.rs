@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    dsl::topology::paths::{Needs, OutputPaths},
+    dsl::internal::paths::{Needs, OutputPaths},
     error::Result,
     runtime::versions::service::{Program, Version, rejection},
 };

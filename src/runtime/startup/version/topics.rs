@@ -45,8 +45,11 @@ pub(super) fn describe(
     connectors: &ConnectorSetup,
     retention: Duration,
 ) -> AttemptResult<Program> {
-    let (declared, mut tables, mut expiring_tables) =
-        (&topology.history_plan().journal, Vec::<String>::new(), BTreeMap::new());
+    let (declared, mut tables, mut expiring_tables) = (
+        &topology.plan().history_plan().journal,
+        Vec::<String>::new(),
+        BTreeMap::new(),
+    );
     for topic in outputs(topology) {
         let policy = setting(session, &topic, "cleanup.policy")?.unwrap_or_default();
         let has_sink = connectors.keeps_last_value(&topic);
@@ -56,9 +59,9 @@ pub(super) fn describe(
         }
         tables.extend((has_sink || policy.contains("compact")).then_some(topic));
     }
-    let (tables, skipped_tables) = (tables.into_iter()).partition(|topic| topology.follower_computes(topic));
-    expiring_tables.retain(|topic, _| topology.follower_computes(topic));
-    let output = |topic: &String| (topic.clone(), topology.follower_computes(topic));
+    let (tables, skipped_tables) = (tables.into_iter()).partition(|topic| topology.plan().follower_computes(topic));
+    expiring_tables.retain(|topic, _| topology.plan().follower_computes(topic));
+    let output = |topic: &String| (topic.clone(), topology.plan().follower_computes(topic));
     Ok(Program {
         outputs: outputs(topology).iter().map(output).collect(),
         retention_ms: i64::try_from(retention.as_millis()).unwrap_or(i64::MAX),
@@ -76,13 +79,13 @@ pub(super) fn describe(
             .min(Duration::from_secs(86_400))
             .as_millis() as u64,
         corrects: !declared.corrections.is_empty(),
-        obstacle: topology.follower_obstacle(),
+        obstacle: topology.plan().follower_obstacle(),
         expiring_tables,
         skipped_tables,
-        sort_bounds_ms: (topology.order_plan().sort_bounds.iter())
+        sort_bounds_ms: (topology.plan().order_plan().sort_bounds.iter())
             .map(|(topic, bound)| (topic.to_string(), crate::clock::millis(*bound)))
             .collect(),
-        paths: Some(topology.paths()),
+        paths: Some(topology.plan().paths()),
     })
 }
 

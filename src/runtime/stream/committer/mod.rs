@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Stopwatch, TaskLists, codes},
+    cluster::{
+        ClusterError, ErrorClass, OffsetToCommit,
+        internal::{GroupIdentity, Stopwatch, TaskLists, codes},
+    },
     commit::{Attempt, CommitMachine, CommitStep, Outcome, Settings, TransactionLimit},
     error::{Error, Result},
     failpoint::fail_point,
@@ -227,7 +230,7 @@ impl Committer {
         if is_exactly_once {
             self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
-        if crate::dsl::engine::mutants::is_injected("PromiseBeforeCommit") {
+        if crate::dsl::internal::mutants::is_injected("PromiseBeforeCommit") {
             parts.executor.committed(parts.tasks);
         }
         self.cx.metrics.committing.fetch_or(self.thread_bit(), SeqCst);

@@ -58,7 +58,7 @@ impl Committer {
             && is_quick
             && !tasks
                 .running()
-                .any(|task| task.is_frozen() && task.logs.wants_reopening)
+                .any(|task| task.is_frozen() && task.logs().wants_reopening)
             && !tasks.is_commit_requested()
             && (!self.overlap.has_begun || used_bytes() < config.uncommitted_limit())
     }

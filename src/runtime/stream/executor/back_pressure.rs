@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    dsl::engine::Stamp,
+    dsl::internal::Stamp,
     runtime::stream::{context::ThreadContext, tasks::TaskManager},
     task::order::SendLimit,
 };

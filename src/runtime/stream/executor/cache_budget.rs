@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::round::{LONGEST_ROUND, Round};
 use crate::{
     config::StreamsConfig,
-    dsl::engine::{TableCache, TaskGraph},
+    dsl::internal::{TableCache, TaskGraph},
     error::Result,
     runtime::{shared::coarse_clock::CoarseClock, stream::context::BATCH_RECORDS},
     task::Task,

@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::round::RoundOutcome;
 use crate::{
     cluster::{
-        self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition,
-        codes::UNKNOWN_TOPIC_OR_PARTITION,
+        self, ClusterError, ErrorClass, StartOffset, TopicPartition,
+        internal::{Consumer, Fetched, codes::UNKNOWN_TOPIC_OR_PARTITION},
     },
-    dsl::{engine::repeats, topology::changes::mark_gap},
+    dsl::internal::{changes::mark_gap, repeats},
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
@@ -136,7 +136,7 @@ fn handle_offset_out_of_range(
         let first = bounds.map(|(first, _)| first).filter(|first| position < *first);
         cx.completeness.check_skip(partition, || Ok(first))?;
         task.out_of_range(input, bounds, has_state(&cx.topology))?;
-        if let Some(source) = task.source_of(input).filter(|_| !task.logs.wants_reopening) {
+        if let Some(source) = task.source_of(input).filter(|_| !task.logs().wants_reopening) {
             mark_gap(&cx.topology, task.graph(), source);
         }
         return Ok(());

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Consumer, TaskId},
-    dsl::{engine::TopicRef, topology::InterleavingPlan},
+    cluster::{TaskId, internal::Consumer},
+    dsl::{engine::TopicRef, internal::InterleavingPlan},
     error::Result,
     log_throttle,
     runtime::{
@@ -61,7 +61,7 @@ struct Group {
 impl Interleaving {
     pub(in crate::runtime::stream) fn new(cx: &ThreadContext, output: &mut Output) -> Self {
         let mut groups = BTreeMap::new();
-        for plan in cx.topology.interleaving() {
+        for plan in cx.topology.plan().interleaving() {
             let parts = find_subtopology(&cx.topology, plan.subtopology).into_iter();
             let sources = parts.flat_map(|part| &part.sources).map(|topic| SourceProgress {
                 written: matches!(topic, TopicRef::Internal(_)).then(|| {

@@ -30,8 +30,8 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Consumer, ErrorClass, TaskId},
-    dsl::engine::{DroppedRecords, TaskGraph},
+    cluster::{ErrorClass, TaskId, internal::Consumer},
+    dsl::{engine::DroppedRecords, internal::TaskGraph},
     error::Result,
     metrics::{counters::add, thread::MetricsRecorder},
     task::{Blocked, Output, Task, order::MarkerTargets},
@@ -147,7 +147,7 @@ impl TaskExecutor {
                 let Some((task, readiness)) = task.filter(|_| !round.is_over) else {
                     continue;
                 };
-                if let Some(at) = task.pause.next_check(now.elapsed) {
+                if let Some(at) = task.pause().next_check(now.elapsed) {
                     work.wake_by(at);
                 }
                 if readiness < Readiness::Draining || task.blocked().is_some_and(Blocked::skips_turn) {

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
-    dsl::engine::{Stamp, mutants::is_injected},
+    dsl::internal::{Stamp, mutants::is_injected},
     error::Result,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
     task::{Task, order::version::Step},
@@ -43,7 +43,7 @@ impl TaskExecutor {
             return;
         }
         self.share_tasks_at = now.elapsed + SHARE_INTERVAL;
-        let lanes = &self.cx.topology.order_plan().lanes;
+        let lanes = &self.cx.topology.plan().order_plan().lanes;
         let mut positions = vec![Stamp::MAX; lanes.len()];
         for (id, task) in manager.active() {
             let restoring = (0..lanes.len()).filter(|n| task.is_none() && lanes[*n].subtopology == id.subtopology);

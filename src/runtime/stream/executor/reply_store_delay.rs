@@ -24,7 +24,7 @@ pub(super) struct ReplyStoreDelay {
 
 impl ReplyStoreDelay {
     pub(super) fn new(cx: &ThreadContext) -> Self {
-        let stores = cx.topology.reply_stores().filter(|_| cx.config.commit_when_idle);
+        let stores = cx.topology.plan().reply_stores().filter(|_| cx.config.commit_when_idle);
         Self {
             retries: stores
                 .map(|(id, topic)| (id, topic.full_name(&cx.config.application_id)))

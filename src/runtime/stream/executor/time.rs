@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::round::Round;
 use crate::{
     clock::Now,
-    cluster::Consumer,
+    cluster::internal::Consumer,
     error::{Error, ErrorKind, Result},
     runtime::stream::context::ThreadContext,
     task::Task,
@@ -26,7 +26,7 @@ pub(super) fn advance(
     round: &mut Round<'_>,
 ) -> Result<bool> {
     // An empty fetch does not prove idleness: the consumer may be disconnected or blocked by an open transaction.
-    if now.elapsed >= task.time.next_lookup_at
+    if now.elapsed >= task.next_lookup_at()
         && let wall_ms = cx.connectors.idle_clock(task, &cx.topology, now.wall_ms)
         && let Some(partitions) = task.ends_wanted(wall_ms)
     {
@@ -44,7 +44,7 @@ pub(super) fn advance(
         }
         let pause_factor = LOOKUP_SHARE.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
         let pause = cx.clock.now().saturating_sub(start).saturating_mul(pause_factor);
-        task.time.next_lookup_at = now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1);
+        task.defer_lookup(now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1));
         round.has_time();
     }
     task.resume_timers(consumer);

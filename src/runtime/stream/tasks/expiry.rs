@@ -16,8 +16,11 @@ use std::{
 use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
-    cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TopicPartition},
-    dsl::{engine::Marks, topology::changes::limit_completeness},
+    cluster::{
+        ErrorClass, OffsetToCommit, TopicPartition,
+        internal::{GroupRequest, GroupResponse, RequestId},
+    },
+    dsl::internal::{Marks, changes::limit_completeness},
     runtime::{
         restore::identity::has_state,
         stream::context::{BACKOFF, ThreadContext},
@@ -183,7 +186,7 @@ impl TaskManager {
         if expiry.update_coverage(offsets) {
             expiry.probe_soon(now);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-                task.logs.coverage = expiry.coverage().logs;
+                task.set_coverage(expiry.coverage().logs);
                 task.recommit(|_| true);
             }
         }

@@ -27,8 +27,11 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Consumer, GroupClient, TaskId, TaskLists},
-    dsl::{engine::repeats, topology::Subtopology},
+    cluster::{
+        TaskId,
+        internal::{Consumer, GroupClient, TaskLists},
+    },
+    dsl::{internal::repeats, topology::Subtopology},
     failpoint::fail_point,
     metrics::thread::MetricsRecorder,
     runtime::{
@@ -36,7 +39,7 @@ use crate::{
         restore::updater::{Command, Opened},
         shared::{link::MemberLink, topology::find_subtopology},
     },
-    state::row_cache_bytes,
+    state::internal::row_cache_bytes,
     task::{Output, Task, task_name},
 };
 

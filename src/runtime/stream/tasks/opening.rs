@@ -11,12 +11,13 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{
-        ClusterError, ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TopicPartition,
-        codes::UNSTABLE_OFFSET_COMMIT,
+        ClusterError, ErrorClass, TaskId, TopicPartition,
+        internal::{GroupRequest, GroupResponse, RequestId, codes::UNSTABLE_OFFSET_COMMIT},
     },
     dsl::{
-        engine::{GraphOptions, GraphPart, ProcessError, TaskEnvironment, TopicRef},
-        topology::{Subtopology, changes::limit_completeness},
+        engine::{ProcessError, TopicRef},
+        internal::{GraphOptions, GraphPart, TaskEnvironment, changes::limit_completeness},
+        topology::Subtopology,
     },
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
@@ -28,7 +29,7 @@ use crate::{
         },
         stream::context::{BACKOFF, ThreadContext},
     },
-    state::{StoreIndex, TaskOptions, TaskState},
+    state::internal::{StoreIndex, TaskOptions, TaskState},
     task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},
 };
 
@@ -252,9 +253,11 @@ impl TaskManager {
             wall_clock_ms: now.wall_ms,
         };
         let options = graph_options(self.graph_part(id, &opened.inputs), &self.cx);
-        let graph = self.cx.topology.instantiate(environment, options);
+        let graph = self.cx.topology.plan().instantiate(environment, options);
         let mut graph = graph.map_err(|error| task_build_error(*error, name))?;
-        (self.cx.topology).reject_misplaced(&mut graph, |topic| self.cx.sources.of(topic));
+        (self.cx.topology)
+            .plan()
+            .reject_misplaced(&mut graph, |topic| self.cx.sources.of(topic));
         let mut task = Task::open(TaskParts {
             id,
             graph,
@@ -265,7 +268,7 @@ impl TaskManager {
             placement: self.cx.sources.placement(subtopology, id.partition),
         })?;
         task.adopt(opened.checked_logs.logs, opened.checked_logs.sources);
-        task.logs.coverage = self.expiry.coverage().logs;
+        task.set_coverage(self.expiry.coverage().logs);
         limit_completeness(&self.cx.topology, task.graph(), &self.cx.whole_since, &self.expiry.gaps);
         keep_evidence(&mut task, subtopology, &self.cx);
         apply_settings(&mut task, &self.cx, now)?;

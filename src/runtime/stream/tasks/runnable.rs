@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::RangeBounds};
 
 use super::{Readiness, TaskManager, slot::Slot};
 use crate::{
-    cluster::{Consumer, TaskId},
+    cluster::{TaskId, internal::Consumer},
     task::Task,
 };
 

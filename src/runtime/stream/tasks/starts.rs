@@ -9,7 +9,10 @@ use std::collections::BTreeSet;
 use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
-    cluster::{GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId},
+    cluster::{
+        OffsetToCommit, TaskId,
+        internal::{GroupRequest, GroupResponse, RequestId},
+    },
     commit::Outcome,
     runtime::{
         restore::updater::{Command, Opened, OpenedTask},
@@ -85,8 +88,8 @@ impl TaskManager {
     pub(in crate::runtime::stream) fn prepare_inputs(&mut self, now: Now) -> Option<RequiredCommit> {
         let mut reopen = Vec::new();
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-            self.commit_requested |= std::mem::take(&mut task.logs.wants_commit);
-            reopen.extend(task.logs.wants_reopening.then(|| task.id()));
+            self.commit_requested |= task.take_commit_request();
+            reopen.extend(task.logs().wants_reopening.then(|| task.id()));
         }
         let (has_starts, exactly_once) = (!self.starts.waiting.is_empty(), self.cx.config.exactly_once());
         let is_blocked = has_starts && exactly_once && self.output.in_transaction();

@@ -339,7 +339,6 @@ impl SuppressBuffer {
     }
 
     /// Makes [`Evicted::old`] the value before the first buffered update, which is the last value that was emitted.
-    #[doc(hidden)]
     pub fn evict_prior_values(&self) {
         self.evicts_prior.set(true);
     }
@@ -348,7 +347,6 @@ impl SuppressBuffer {
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    #[doc(hidden)]
     pub fn earliest(&self) -> Result<i64> {
         Ok(self.summary()?.earliest)
     }
@@ -357,7 +355,6 @@ impl SuppressBuffer {
     ///
     /// # Errors
     /// Fails if the database cannot be read.
-    #[doc(hidden)]
     pub fn last_timestamp(&self) -> Result<i64> {
         let (lo, hi) = ([ROW], [ROW + 1]);
         let last = self

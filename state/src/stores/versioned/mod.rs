@@ -128,26 +128,22 @@ impl VersionedStore {
 
     /// Makes a tombstone a version even if it replaces the newest one. In Kafka Streams both can vanish, and an older
     /// update then revives the key.
-    #[doc(hidden)]
     pub fn keep_tombstones(&self) {
         self.keeps_tombstones.set(true);
     }
 
     /// Keeps the newest version of each key, however old, and makes it the key's last changelog record. Kafka Streams drops
     /// any version before the history retention, and lets compaction keep the one that has arrived last.
-    #[doc(hidden)]
     pub fn keep_newest_versions(&self) {
         self.keeps_newest_versions.set(true);
     }
 
     /// Makes a tombstone also remove the later versions of its key. That is not logged, so the store must have no changelog.
-    #[doc(hidden)]
     pub fn withdraw_later_versions(&self) {
         self.withdraws_later_versions.set(true);
     }
 
     /// Whether a time is before the history retention.
-    #[doc(hidden)]
     pub fn has_expired(&self, timestamp: i64) -> bool {
         timestamp < self.retention.history_start(self.core.max_timestamp_ms())
     }
@@ -283,7 +279,6 @@ impl VersionedStore {
     }
 
     /// Returns the newest version of each key that is not deleted, in key order.
-    #[doc(hidden)]
     pub fn latest_rows(&self) -> impl Iterator<Item = Result<Row>> + use<> {
         let core = Rc::clone(&self.core);
         let (lo, hi) = (Bound::Included([NEWEST].into()), Bound::Excluded([NEWEST + 1].into()));

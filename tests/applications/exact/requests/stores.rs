@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use millstream::{
     client::RequestError,
-    dsl::engine::{murmur2, partition_of_hash},
+    internal::dsl::{murmur2, partition_of_hash},
     prelude::*,
 };
 

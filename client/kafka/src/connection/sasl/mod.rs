@@ -17,7 +17,10 @@ use kafka_protocol::{
 };
 #[cfg(feature = "kerberos")]
 pub(super) use kerberos::Kerberos;
-use millstream_cluster::{Result, codes::*, log_throttle};
+use millstream_cluster::{
+    Result,
+    internal::{codes::*, log_throttle},
+};
 pub(super) use scram::{Credentials, Hash};
 pub(super) use tokens::Tokens;
 use uuid::Uuid;

@@ -23,7 +23,10 @@ use std::{
 };
 
 pub(crate) use explain::explain_tls_error;
-use millstream_cluster::{Result, codes::TLS, log_throttle};
+use millstream_cluster::{
+    Result,
+    internal::{codes::TLS, log_throttle},
+};
 pub use provider::provider as crypto_provider;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::TcpStream;

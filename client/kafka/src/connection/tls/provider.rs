@@ -1,7 +1,7 @@
 //! Selects the rustls crypto provider.
 use std::sync::Arc;
 
-use millstream_cluster::{Result, codes::TLS};
+use millstream_cluster::{Result, internal::codes::TLS};
 use rustls::crypto::CryptoProvider;
 
 use crate::connection::errors::fatal;

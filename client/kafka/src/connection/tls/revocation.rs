@@ -3,7 +3,7 @@
 //! As in librdkafka, the issuer of the broker's certificate must have a list that has not expired.
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millstream_cluster::log_throttle;
+use millstream_cluster::internal::log_throttle;
 use rustls::{RootCertStore, client::WebPkiServerVerifier, crypto::CryptoProvider};
 
 use super::pem::blocks;

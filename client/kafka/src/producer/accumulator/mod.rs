@@ -14,7 +14,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millstream_cluster::{ProducerRecord, codes::*};
+use millstream_cluster::internal::{ProducerRecord, codes::*};
 pub(super) use queue::InFlightBatch;
 use queue::{Batch, MAX_IN_FLIGHT, PartitionQueue};
 
@@ -170,7 +170,7 @@ impl RecordAccumulator {
         self.topics.len() as u32 - 1
     }
 
-    /// See [`Producer::accept_copies`](millstream_cluster::Producer::accept_copies).
+    /// See [`Producer::accept_copies`](millstream_cluster::internal::Producer::accept_copies).
     pub(super) fn accept_copies(&mut self, topic: u32, max_bytes: usize) {
         if let Some(limit) = self.copy_limits.get_mut(topic as usize) {
             *limit = Some(max_bytes.min(self.limits.request_bytes));

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
-use millstream_cluster::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
+use millstream_cluster::internal::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
 
 use super::{Codec, Failure, InFlightBatch, Limits, ProducerIdentity, PushResult, RecordAccumulator, Reply, Request};
 

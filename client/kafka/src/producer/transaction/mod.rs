@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
+use millstream_cluster::{ErrorClass, OffsetToCommit, internal::GroupIdentity};
 
 use super::errors::{Call, ErrorAction};
 use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};

@@ -4,7 +4,7 @@
 //! UNKNOWN_MEMBER_ID (25), CONCURRENT_TRANSACTIONS (51) and PRODUCER_FENCED (90).
 use std::time::{Duration, Instant};
 
-use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, TopicPartition};
+use millstream_cluster::{ErrorClass, OffsetToCommit, TopicPartition, internal::GroupIdentity};
 
 use super::{AccumulatorState, OperationResult, RequestOutcome, Transaction};
 use crate::{

@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream_cluster::{Throttling, Waker};
+use millstream_cluster::internal::{Throttling, Waker};
 use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
 use rdkafka_sys::{self as sys, rd_kafka_type_t as Kind};
 
@@ -688,7 +688,7 @@ pub(super) struct Batch {
     _owner: Arc<Handle>,
 }
 
-impl millstream_cluster::RecordBatch for Batch {
+impl millstream_cluster::internal::RecordBatch for Batch {
     fn has_append_time(&self) -> bool {
         self.messages.iter().any(Message::has_append_time)
     }

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
 };
 
-use millstream_cluster::{ProducerRecord, Throttling, TopicHandle, Waker};
+use millstream_cluster::internal::{ProducerRecord, Throttling, TopicHandle, Waker};
 use millstream_record::{HeaderSource, Headers};
 use rdkafka_sys::{self as sys, rd_kafka_type_t as Kind};
 

@@ -18,7 +18,7 @@ fn an_abandoned_producer_opens_no_connection() {
     let producer = ProducerHandle::new(
         &settings,
         Throttling::default(),
-        Arc::new(millstream_cluster::NoopWaker),
+        Arc::new(millstream_cluster::internal::NoopWaker),
     )
     .unwrap();
     let _blocked_call = producer.offsets_sender();

@@ -1,5 +1,8 @@
 //! Validates offset commits in a classic group.
-use millstream_cluster::{GroupIdentity, Result, codes::ILLEGAL_GENERATION};
+use millstream_cluster::{
+    Result,
+    internal::{GroupIdentity, codes::ILLEGAL_GENERATION},
+};
 
 use super::{ClassicGroup, State, rebalance_in_progress, unknown_member};
 use crate::errors::ToError;

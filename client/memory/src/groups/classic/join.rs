@@ -4,8 +4,10 @@
 //! fills with the response when the rebalance is complete.
 use millstream_cluster::{
     Result,
-    classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},
-    codes::*,
+    internal::{
+        classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},
+        codes::*,
+    },
 };
 
 use super::{

@@ -2,8 +2,11 @@
 use std::sync::Arc;
 
 use millstream_cluster::{
-    ErrorClass, Result, Waker,
-    classic::{ClassicResponse, JoinGroup},
+    ErrorClass, Result,
+    internal::{
+        Waker,
+        classic::{ClassicResponse, JoinGroup},
+    },
 };
 
 use super::{DelayedResponse, rebalance_in_progress};

@@ -12,9 +12,12 @@ mod sync;
 use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_cluster::{
-    ClusterError, ErrorClass, Result, Waker,
-    classic::{ClassicIdentity, ClassicResponse},
-    codes::*,
+    ClusterError, ErrorClass, Result,
+    internal::{
+        Waker,
+        classic::{ClassicIdentity, ClassicResponse},
+        codes::*,
+    },
 };
 
 use self::member::{Member, Waiting};

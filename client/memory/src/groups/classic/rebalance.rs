@@ -1,7 +1,7 @@
 //! Rebalances: the group waits until all members have joined or the timeout expires, then starts a new generation.
 use std::collections::BTreeMap;
 
-use millstream_cluster::classic::ClassicResponse;
+use millstream_cluster::internal::classic::ClassicResponse;
 
 use super::{ClassicGroup, FirstRebalance, State, member::Waiting, rebalance_in_progress};
 

@@ -1,8 +1,10 @@
 //! Routes a member's request to its classic group.
 use millstream_cluster::{
     Result,
-    classic::{ClassicRequest, ClassicResponse},
-    codes::{INCONSISTENT_GROUP_PROTOCOL, INVALID_REQUEST},
+    internal::{
+        classic::{ClassicRequest, ClassicResponse},
+        codes::{INCONSISTENT_GROUP_PROTOCOL, INVALID_REQUEST},
+    },
 };
 
 use super::{ClassicGroup, DelayedResponse, join::JoinContext, unknown_member};

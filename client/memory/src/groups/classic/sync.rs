@@ -4,8 +4,10 @@
 //! coordinator keeps, and fills with the response later.
 use millstream_cluster::{
     Result,
-    classic::{ClassicIdentity, ClassicResponse, SyncGroup},
-    codes::INCONSISTENT_GROUP_PROTOCOL,
+    internal::{
+        classic::{ClassicIdentity, ClassicResponse, SyncGroup},
+        codes::INCONSISTENT_GROUP_PROTOCOL,
+    },
 };
 
 use super::{ClassicGroup, DelayedResponse, State, member::Waiting, rebalance_in_progress, unknown_member};

@@ -40,7 +40,7 @@ fn commit_renews_the_member_session() {
 fn rebalance_errors_are_retriable_but_unknown_member_is_not() {
     let (_world, mut a, mut b) = stable_pair();
     assert_eq!(a.join(), None);
-    let request = millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone());
+    let request = millstream_cluster::internal::classic::ClassicRequest::Beat(b.identity.clone());
     b.client.send(request.clone());
     let rebalancing = b.client.poll().unwrap().unwrap_err();
     assert_eq!((rebalancing.code, rebalancing.class), (27, ErrorClass::Retry));
@@ -50,7 +50,9 @@ fn rebalance_errors_are_retriable_but_unknown_member_is_not() {
     assert_eq!((old.code, old.class), (22, ErrorClass::Retry));
     b.identity.member_id = "nobody".into();
     b.client
-        .send(millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone()));
+        .send(millstream_cluster::internal::classic::ClassicRequest::Beat(
+            b.identity.clone(),
+        ));
     let unknown = b.client.poll().unwrap().unwrap_err();
     assert_eq!((unknown.code, unknown.class), (25, ErrorClass::Migrated));
 }

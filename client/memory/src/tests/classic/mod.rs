@@ -10,7 +10,7 @@ mod stalls;
 mod static_members;
 mod timeouts;
 
-use millstream_cluster::{Cluster, classic::ClassicResponse};
+use millstream_cluster::{Cluster, internal::classic::ClassicResponse};
 
 use self::peer::{
     HEARTBEAT_OK, LEFT, Peer, Polled, commit, join_all, joined, offers, settle, stable_pair, synced, world,

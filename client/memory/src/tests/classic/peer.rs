@@ -1,7 +1,10 @@
 //! A test client for members of classic groups.
 use millstream_cluster::{
-    ClassicMember, Cluster, GroupIdentity, GroupRequest, OffsetToCommit,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
+    Cluster, OffsetToCommit,
+    internal::{
+        ClassicMember, GroupIdentity, GroupRequest,
+        classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, SyncGroup},
+    },
 };
 
 use crate::{

@@ -1,5 +1,5 @@
 //! Cases that stall real applications: shared connections, unused member IDs and dead members.
-use millstream_cluster::classic::{ClassicRequest, ClassicResponse, JoinGroup};
+use millstream_cluster::internal::classic::{ClassicRequest, ClassicResponse, JoinGroup};
 
 use super::{HEARTBEAT_OK, LEFT, Peer, join_all, joined, settle, stable_pair, synced, world};
 
@@ -127,11 +127,13 @@ fn leave_cancels_a_pending_join() {
 }
 
 fn joined_again(generation: i32, peer: &Peer) -> Result<ClassicResponse, i32> {
-    Ok(ClassicResponse::Joined(millstream_cluster::classic::JoinedGroup {
-        generation,
-        protocol: "p".into(),
-        leader: "client-00000001".into(),
-        member_id: peer.id(),
-        ..Default::default()
-    }))
+    Ok(ClassicResponse::Joined(
+        millstream_cluster::internal::classic::JoinedGroup {
+            generation,
+            protocol: "p".into(),
+            leader: "client-00000001".into(),
+            member_id: peer.id(),
+            ..Default::default()
+        },
+    ))
 }

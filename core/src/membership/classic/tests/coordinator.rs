@@ -3,7 +3,9 @@ use std::collections::BTreeMap;
 
 use crate::cluster::{
     ClusterError, ErrorClass, Result,
-    classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
+    internal::classic::{
+        ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup,
+    },
 };
 
 pub(super) type CorrelationId = u64;

@@ -2,7 +2,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    cluster::{TaskId, TaskLists, classic::JoinedGroup},
+    cluster::{
+        TaskId,
+        internal::{TaskLists, classic::JoinedGroup},
+    },
     membership::classic::Assigned,
 };
 

@@ -8,8 +8,11 @@ use super::{
 };
 use crate::{
     cluster::{
-        Result, TaskLists,
-        classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
+        Result,
+        internal::{
+            TaskLists,
+            classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
+        },
     },
     membership::classic::{ClassicAction, ClassicConfig, ClassicMembership, Response},
 };

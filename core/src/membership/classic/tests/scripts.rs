@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::{
         ClusterError, ErrorClass, Result,
-        classic::{JoinedGroup, JoinedMember},
+        internal::classic::{JoinedGroup, JoinedMember},
     },
     membership::classic::{Assigned, ClassicMembership, Response},
 };

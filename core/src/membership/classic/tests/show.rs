@@ -1,7 +1,7 @@
 //! Formats actions for scripts and failure messages.
 use super::leader::tasks;
 use crate::{
-    cluster::{TaskLists, classic::ClassicIdentity},
+    cluster::internal::{TaskLists, classic::ClassicIdentity},
     membership::classic::ClassicAction,
 };
 

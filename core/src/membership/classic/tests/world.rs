@@ -8,8 +8,11 @@ use super::{
 };
 use crate::{
     cluster::{
-        Result, TaskLists,
-        classic::{ClassicRequest, ClassicResponse},
+        Result,
+        internal::{
+            TaskLists,
+            classic::{ClassicRequest, ClassicResponse},
+        },
     },
     membership::classic::ClassicAction,
 };

@@ -6,10 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::ClockPart;
-use crate::dsl::{
-    engine::{SavedClock, Stamp},
-    fnv::hash32,
-};
+use crate::dsl::internal::{SavedClock, Stamp, fnv::hash32};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clocks {

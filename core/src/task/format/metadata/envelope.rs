@@ -154,7 +154,7 @@ mod tests {
         names::{RESERVED_PREFIX, SIGNATURE},
         *,
     };
-    use crate::dsl::fnv::hash64;
+    use crate::dsl::internal::fnv::hash64;
 
     #[test]
     fn partition_time_encoding_matches_kafka_streams() {

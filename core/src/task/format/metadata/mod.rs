@@ -24,7 +24,7 @@ use super::{
     HistoryPhase, Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker, checkpoint::Checkpoint,
     marks::VersionMarks,
 };
-use crate::dsl::{engine::Marks, topology::OutdatedEntries};
+use crate::dsl::internal::{Marks, OutdatedEntries};
 
 /// The maximum size of the unknown entries that a task carries over into its commits.
 const MAX_UNKNOWN_BYTES: usize = 1024;
@@ -112,7 +112,6 @@ impl OffsetMetadata {
 impl CommittedMetadata {
     /// Removes the `outdated` entries and the changelog positions of the `discarded` stores from the metadata `text`.
     /// Returns `None` if there was nothing to remove. `discarded` holds pairs of a store name and its changelog topic.
-    #[doc(hidden)]
     pub fn without(text: &str, discarded: &[(&str, &str)], outdated: &OutdatedEntries) -> Option<String> {
         let original = OffsetMetadata::decode(text);
         let mut metadata = original.clone();

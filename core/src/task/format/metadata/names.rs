@@ -5,7 +5,7 @@
 //! clocks (event times) of operators, and the checkpoint of an ordered topic, which Kafka Streams cannot read anyway.
 //! Both keep their variable names, because committed offsets have them.
 
-use crate::dsl::fnv::hash64;
+use crate::dsl::internal::fnv::hash64;
 
 /// No store or processor name starts with this character.
 const SHORT_PREFIX: char = '#';

@@ -9,7 +9,7 @@
 //! fail it once that time has changed. In both cases the values are ignored.
 
 use super::{OffsetMetadata, codec::TARGET_LENGTH, take};
-use crate::dsl::fnv::hash32;
+use crate::dsl::internal::fnv::hash32;
 use crate::task::format::{Lineage, LogId, LogPosition};
 
 /// `count {log}`, where a log is `name ID offset`.

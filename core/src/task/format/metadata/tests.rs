@@ -18,7 +18,7 @@ use super::{
     packed::{MIN_LOGS, checksum},
 };
 use crate::{
-    dsl::engine::{SavedClock, Stamp},
+    dsl::internal::{SavedClock, Stamp},
     task::format::{Lineage, LogId, LogPosition, Pending, TableMarker, checkpoint::Checkpoint},
 };
 

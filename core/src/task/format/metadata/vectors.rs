@@ -2,7 +2,7 @@
 
 use super::{CommittedMetadata, HeldCount, OffsetMetadata};
 use crate::{
-    dsl::engine::{SavedClock, Stamp},
+    dsl::internal::{SavedClock, Stamp},
     task::format::{Lineage, LogId, LogPosition, LoggedStores, Pending, TableMarker, checkpoint::processed_below},
 };
 

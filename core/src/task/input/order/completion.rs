@@ -1,10 +1,9 @@
 //! Finds the event time up to which a task has done all its work. Other applications follow it with `Consumed::written_by`.
 
 use super::{Horizon, IdleCheck, Source};
-use crate::{clock::Now, dsl::engine::TaskGraph, task::input::Inputs};
+use crate::{clock::Now, dsl::internal::TaskGraph, task::input::Inputs};
 
 /// How far a task is.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Completion {
     /// Its input and its due work are done up to this time.

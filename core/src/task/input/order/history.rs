@@ -44,7 +44,7 @@ impl TaskOrder {
         topology: &Topology,
         ends: &BTreeMap<TopicPartition, i64>,
     ) {
-        let plan = topology.history_plan();
+        let plan = topology.plan().history_plan();
         let Some(cut_over) = plan.cut_over else {
             return;
         };

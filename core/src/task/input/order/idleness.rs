@@ -14,7 +14,6 @@ const WAITS_WITHOUT_ADVANCE: u32 = 10;
 pub(super) const RECOVERABLE_MS: i64 = 300_000;
 
 /// How the end offsets of the current horizons were found.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IdleCheck {
     /// When the end offsets were requested.

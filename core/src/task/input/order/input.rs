@@ -9,8 +9,8 @@ use super::{
     source::{Scan, Source},
 };
 use crate::{
-    cluster::{RecordBatch, TopicPartition},
-    dsl::engine::TaskGraph,
+    cluster::{TopicPartition, internal::RecordBatch},
+    dsl::internal::TaskGraph,
     error::Result,
     task::{
         format::metadata::OffsetMetadata,

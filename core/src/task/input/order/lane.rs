@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{InputOrder, SendLimit, Stamp, buffer_failed, source::Next, stamp::WriterId};
 use crate::{
-    dsl::engine::{DueUntil, TaskGraph, mutants::is_injected as is_injected_in_operators},
+    dsl::internal::{DueUntil, TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,
     failpoint::fail_point,
     mutants::{Mutant, is_injected},

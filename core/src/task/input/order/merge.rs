@@ -26,7 +26,7 @@ use super::{
     stamp::{Content, Stamped, WriterId},
 };
 use crate::{
-    cluster::RecordBatch,
+    cluster::internal::RecordBatch,
     dsl::engine::RawRecord,
     mutants::{Mutant, is_injected},
 };

@@ -56,7 +56,8 @@ use crate::{
     clock::millis,
     cluster::TopicPartition,
     dsl::{
-        engine::{Stamp, TaskGraph, TopicRef},
+        engine::TopicRef,
+        internal::{Stamp, TaskGraph},
         topology::Topology,
     },
     error::{Error, ErrorKind, Result},
@@ -122,7 +123,7 @@ impl Inputs {
         store: Rc<dyn ChunkStore>,
         (wall_ms, is_rewound): (i64, bool),
     ) -> bool {
-        let (plan, id, topics) = (topology.order_plan(), ops.id, ops.graph.sources());
+        let (plan, id, topics) = (topology.plan().order_plan(), ops.id, ops.graph.sources());
         let mut lanes = Vec::new();
         for (number, lane) in plan
             .lanes

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     clock::{Now, before},
-    cluster::{Consumer, TaskId},
-    dsl::engine::{SinkIndex, SourceIndex, TaskGraph, mutants::is_injected},
+    cluster::{TaskId, internal::Consumer},
+    dsl::internal::{SinkIndex, SourceIndex, TaskGraph, mutants::is_injected},
     error::Result,
     log_throttle,
     task::{
@@ -211,6 +211,7 @@ impl TaskOrder {
             writer: upstream.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
             application: self
                 .topology
+                .plan()
                 .order_plan()
                 .written_by
                 .get(&input.partition.topic)

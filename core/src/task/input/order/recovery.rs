@@ -14,8 +14,8 @@ use super::{
     stamp::{Content, Stamped, WriterId},
 };
 use crate::{
-    cluster::RecordBatch,
-    dsl::engine::repeats,
+    cluster::internal::RecordBatch,
+    dsl::internal::repeats,
     error::Result,
     state::Headers,
     task::{

@@ -11,7 +11,10 @@ use std::{rc::Rc, sync::Arc};
 use super::{Checkpoint, ChunkStore, InputOrder, Lane, Merge, Source, Stamp, buffer_failed, lane, stamp::WriterId};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{Collector, OffsetReset, ProcessError, RawRecord, SourceIndex, TaskGraph},
+    dsl::{
+        engine::{OffsetReset, ProcessError, RawRecord},
+        internal::{Collector, SourceIndex, TaskGraph},
+    },
     error::{Error, Result},
     task::{failure::failure, input::Input},
 };
@@ -37,7 +40,6 @@ impl SourceStamps {
     }
 
     /// Applies `Consumed::sort_within`.
-    #[doc(hidden)]
     #[must_use]
     pub fn sorted_within(self, bound_ms: i64) -> Self {
         Self { bound_ms, ..self }

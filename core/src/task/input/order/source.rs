@@ -13,7 +13,8 @@ use super::{
 use crate::{
     clock::millis,
     dsl::{
-        engine::{TaskGraph, TopicRef, mutants::is_injected},
+        engine::TopicRef,
+        internal::{TaskGraph, mutants::is_injected},
         topology::Topology,
     },
     task::input::Input,
@@ -122,7 +123,7 @@ impl Source {
         graph: &TaskGraph,
         store: &Rc<dyn ChunkStore>,
     ) -> Self {
-        let (plan, metadata) = (topology.order_plan(), input.metadata());
+        let (plan, metadata) = (topology.plan().order_plan(), input.metadata());
         let rank = plan
             .sources
             .iter()

@@ -20,11 +20,13 @@ use super::{
 };
 use crate::{
     cluster::{
-        ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, Result, Sent, Step, TaskId,
-        TopicHandle,
-        codes::{INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
+        ClusterError, ErrorClass, OffsetToCommit, Result, TaskId,
+        internal::{
+            GroupIdentity, Producer, ProducerRecord, Sent, Step, TopicHandle,
+            codes::{INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
+        },
     },
-    state::{Admission, StoreIndex},
+    state::internal::{Admission, StoreIndex},
 };
 
 /// The maximum number of 1 ms waits for the response to a record that is sent alone.

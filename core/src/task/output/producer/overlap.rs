@@ -5,9 +5,12 @@ use std::cell::{Cell, RefCell};
 
 use super::{Output, abort_error};
 use crate::{
-    cluster::{ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
+    cluster::{
+        ErrorClass, OffsetToCommit, Result,
+        internal::{GroupIdentity, ProducerRecord, Step},
+    },
     mutants::{Mutant, is_injected},
-    state::Admission,
+    state::internal::Admission,
     task::output::held_changes::HeldRecords,
 };
 

@@ -26,7 +26,6 @@ pub fn topic(application_id: &str) -> String {
 }
 
 /// Returns the topic through which the instances of an ordered topology exchange their progress.
-#[doc(hidden)]
 pub fn progress_topic(application_id: &str) -> String {
     format!("{application_id}-millstream-progress")
 }

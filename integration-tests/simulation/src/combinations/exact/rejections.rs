@@ -28,7 +28,7 @@ pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     if !warnings.is_empty() {
         return Ok(warnings);
     }
-    let sources = topology.source_topics();
+    let sources = topology.plan().source_topics();
     let added = sources
         .iter()
         .filter(|source| source.topic.name().ends_with("-direct-repartition"));

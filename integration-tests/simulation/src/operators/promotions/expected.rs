@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
+use millstream::internal::versions::{Finding, Verdict};
 use millstream::testing::{Run, SeenRecord};
 use millstream::versions::InDoubt;
-use millstream::versions::internal::{Finding, Verdict};
 
 use super::super::decode_number;
 use super::{

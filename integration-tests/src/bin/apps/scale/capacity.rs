@@ -1,7 +1,8 @@
 //! Runs many instances in the simulator, checks the results, and counts the reports that each instance reads.
 use millstream::{
+    internal::Stage,
     prelude::*,
-    testing::{Faults, Simulator, Stage},
+    testing::{Faults, Simulator},
 };
 
 const PARTITIONS_PER_INSTANCE: u32 = 10;

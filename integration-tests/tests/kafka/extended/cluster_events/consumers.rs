@@ -1,8 +1,8 @@
 //! Tests the native and the librdkafka consumer directly. The runtime would hide some faults by reassigning partitions.
 
-use millstream::cluster::{
-    Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, StartOffset, TopicPartition,
-    kafka::KafkaCluster,
+use millstream::{
+    cluster::{Cluster, ClusterError, ErrorClass, Isolation, StartOffset, TopicPartition, kafka::KafkaCluster},
+    internal::cluster::{Consumer, ConsumerConfig, Fetched},
 };
 
 use super::{

@@ -2,8 +2,9 @@
 use std::net::{SocketAddr, TcpStream};
 
 use millstream::{
-    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord},
+    cluster::Cluster,
     http::HttpService,
+    internal::cluster::{Producer, ProducerConfig, ProducerRecord},
     prelude::*,
 };
 use millstream_test_broker::free_ports;

@@ -8,11 +8,17 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use super::{PreparationState, Step};
 use crate::{
-    cluster::{Consumer, ErrorClass, RecordBatch, StartOffset, TopicPartition},
+    cluster::{
+        ErrorClass, StartOffset, TopicPartition,
+        internal::{Consumer, RecordBatch},
+    },
     error::{Error, ErrorKind, Result},
     restore::Replay,
     runtime::{io::scan::ScanBatch, restore::source_tables::SourceTable, stream::context::BATCH_RECORDS},
-    state::{ChangeLogger, Headers, Rows, StateError},
+    state::{
+        Headers, StateError,
+        internal::{ChangeLogger, Rows},
+    },
     task::{TableMarker, Task, TaskCollector},
 };
 

@@ -10,7 +10,7 @@ use crate::{
     dsl::topology::Subtopology,
     error::Result,
     restore::keys::{KeyMigration, keyed_stores},
-    state::CommittedView,
+    state::internal::CommittedView,
     task::{MovePhase, Task},
 };
 
@@ -37,17 +37,17 @@ pub(super) struct KeyCheck {
 impl KeyCheck {
     pub(super) fn step(&mut self, task: &mut Task, now: Now) -> Result<Step> {
         self.stage = match self.stage {
-            Stage::Sample if !task.keys_checked => Stage::Check,
+            Stage::Sample if !task.keys_checked() => Stage::Check,
             Stage::Sample if self.migration.sample_is_current()? => return Ok(Step::Done),
             Stage::Sample => {
-                task.keys_checked = false;
+                task.set_keys_checked(false);
                 task.require_commit();
                 Stage::Unmark
             }
             Stage::Unmark if task.is_dirty() => return Ok(Step::Commit),
             Stage::Unmark | Stage::Check if !self.migration.check()? => Stage::Check,
             Stage::Unmark | Stage::Check if !self.migration.is_needed() => {
-                task.keys_checked = true;
+                task.set_keys_checked(true);
                 if self.has_shared_rows {
                     task.require_commit();
                 }
@@ -56,8 +56,8 @@ impl KeyCheck {
             Stage::Unmark | Stage::Check | Stage::Rewrite => {
                 task.require_commit();
                 self.migration.migrate(now.wall_ms)?;
-                task.keys_checked = !self.migration.is_needed();
-                if task.keys_checked {
+                task.set_keys_checked(!self.migration.is_needed());
+                if task.keys_checked() {
                     // Processors may have read the stores in `init`.
                     return Ok(Step::Reopen(None));
                 }
@@ -76,7 +76,7 @@ impl TaskManager {
         let keyed_stores_of =
             |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
         let mut inputs = task.graph().sources().iter();
-        task.by_input = inputs.any(|input| topology.is_partitioned_by_input(input));
+        task.set_partitioned_by_input(inputs.any(|input| topology.plan().is_partitioned_by_input(input)));
         let sinks = task.graph().sinks();
         let (own, others): (Vec<_>, Vec<_>) = topology.subtopologies().iter().partition(|s| s.id == id.subtopology);
         let stores: Vec<_> = own.into_iter().flat_map(keyed_stores_of).collect();
@@ -91,7 +91,7 @@ impl TaskManager {
             })
             .map(|part| part.id)
             .collect();
-        task.keys_checked &= !stores.is_empty();
+        task.set_keys_checked(task.keys_checked() && !stores.is_empty());
         if stores.is_empty() && downstream.is_empty() && row_move.is_none() {
             if let Some(view) = view {
                 self.cx.views.publish_active(id, self.link.member, view);

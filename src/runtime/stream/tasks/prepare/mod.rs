@@ -24,10 +24,10 @@ use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition},
-    dsl::engine::ExpiredResults,
+    dsl::internal::ExpiredResults,
     error::Result,
     restore::MoveStep,
-    state::CommittedView,
+    state::internal::CommittedView,
     task::{Task, task_name},
 };
 
@@ -174,7 +174,7 @@ impl TaskManager {
             }
             Preparation::AwaitDownstream(_) if awaits_downstream => Step::Wait,
             Preparation::AwaitDownstream(_) => Step::Done,
-            Preparation::Changelog(_) if self.cx.stop.is_paused() || task.pause.next_check(now.elapsed).is_some() => {
+            Preparation::Changelog(_) if self.cx.stop.is_paused() || task.pause().next_check(now.elapsed).is_some() => {
                 Step::Wait
             }
             Preparation::Changelog(backfill) => backfill.step(task, self.consumer.as_mut())?,

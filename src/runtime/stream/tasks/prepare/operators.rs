@@ -10,10 +10,7 @@ use super::{Preparation, Step, TaskManager};
 use crate::{
     cluster::OffsetToCommit,
     config::TopologyChanges,
-    dsl::{
-        engine::{ExpiredResults, repeats},
-        topology::changes,
-    },
+    dsl::internal::{ExpiredResults, changes, repeats},
     error::Result,
     runtime::{
         shared::preparations::{backfill_error, move_with_backfill_error, retention_during_move_error},

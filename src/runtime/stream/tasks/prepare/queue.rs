@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use super::{OpenMode, changelog::ChangelogBackfill, keys::KeyCheck};
 use crate::{
-    cluster::{Consumer, TopicPartition},
-    dsl::engine::ExpiredResults,
+    cluster::{TopicPartition, internal::Consumer},
+    dsl::internal::ExpiredResults,
     restore::Mover,
-    state::CommittedView,
+    state::internal::CommittedView,
 };
 
 /// What the executors may do with a task, from least to most.

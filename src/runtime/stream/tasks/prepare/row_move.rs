@@ -7,15 +7,18 @@ use std::time::Duration;
 use super::{OpenMode, Preparation, TaskManager};
 use crate::{
     clock::Now,
-    cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
+    cluster::{
+        ErrorClass, OffsetToCommit, TaskId, TopicPartition,
+        internal::{GroupRequest, GroupResponse, RequestId},
+    },
     dsl::{
-        engine::{GraphPart, TopicRef, repeats},
-        topology::changes,
+        engine::TopicRef,
+        internal::{GraphPart, changes, repeats},
     },
     error::{Error, ErrorKind, Result},
     restore::{Mover, MovingStore},
     runtime::{restore::updater::OpenedTask, stream::context::BACKOFF},
-    state::StoreIndex,
+    state::internal::StoreIndex,
     task::{CommittedInput, MovePhase, Task, task_name},
 };
 

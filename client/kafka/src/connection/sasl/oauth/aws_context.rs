@@ -42,7 +42,7 @@ impl HttpSend for Http {
             Err(why) => Some(why.clone()),
         };
         if let Some(why) = failure
-            && let Some(left_out) = millstream_cluster::log_throttle::left_out(&why)
+            && let Some(left_out) = millstream_cluster::internal::log_throttle::left_out(&why)
         {
             tracing::warn!(left_out, "could not fetch AWS credentials: {why}");
         }

@@ -16,7 +16,7 @@ use runs::{Position, Runs};
 use super::{Checkpoint, ChunkStore, InputOrder, Source, Stamp, buffer_failed, source::Next, stamp::WriterId};
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{TaskGraph, following::Admission, mutants::is_injected, repeats},
+    dsl::internal::{TaskGraph, following::Admission, mutants::is_injected, repeats},
     error::Result,
     failpoint::fail_point,
     task::{

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{
-        ProcessError, ProcessErrorKind, RawRecord, SourceIndex, TaskGraph,
-        following::{Admission, Admitted, JOURNALED},
-        repeats,
+    dsl::{
+        engine::{ProcessError, ProcessErrorKind, RawRecord},
+        internal::{
+            SourceIndex, TaskGraph,
+            following::{Admission, Admitted, JOURNALED},
+            repeats,
+        },
     },
     task::input::Input,
 };

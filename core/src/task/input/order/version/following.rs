@@ -5,11 +5,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{Entry, EntryKind, Instruction, Journal, SourceOffsets, TRAILER, journal_topic, offset_of};
 use crate::{
-    cluster::{ClusterError, Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
-    dsl::engine::{
-        HeaderSource, RawHeaders, RawRecord, TaskGraph,
-        following::{Correction, RawCorrector},
-        repeats,
+    cluster::{
+        ClusterError, ErrorClass, StartOffset, TopicPartition,
+        internal::{Consumer, Fetched, RecordBatch},
+    },
+    dsl::{
+        engine::{HeaderSource, RawHeaders, RawRecord},
+        internal::{
+            TaskGraph,
+            following::{Correction, RawCorrector},
+            repeats,
+        },
     },
     error::{Error, ErrorKind, Result},
     state::Headers,

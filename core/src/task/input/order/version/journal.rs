@@ -8,10 +8,13 @@ use std::{
 
 use super::{Entry, EntryKind, TRAILER, VersionMarks, counted::Counted, following::Buffered, times::EventTimes};
 use crate::{
-    cluster::{self, ErrorClass, ProducerRecord, TopicPartition},
-    dsl::engine::{
-        RawHeaders, RawRecord, TaskGraph,
-        following::{Admission, FIRST_ATTEMPT, RawCorrector},
+    cluster::{self, ErrorClass, TopicPartition, internal::ProducerRecord},
+    dsl::{
+        engine::{RawHeaders, RawRecord},
+        internal::{
+            TaskGraph,
+            following::{Admission, FIRST_ATTEMPT, RawCorrector},
+        },
     },
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,

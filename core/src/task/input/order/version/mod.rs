@@ -23,7 +23,7 @@ pub use crate::task::format::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::{TaskGraph, following::Repeat},
+    dsl::internal::{TaskGraph, following::Repeat},
     error::Result,
     task::{
         input::{Input, TaskLogs},
@@ -180,7 +180,7 @@ impl TaskOrder {
                 Step::Drain { clock, .. } => Seal::Draining(clock),
             };
             let topic = ops.graph.sources()[input.source.0 as usize].name();
-            let declared = &self.topology.history_plan().journal;
+            let declared = &self.topology.plan().history_plan().journal;
             if input.journal.is_none() {
                 let own = journal_topic(&instruction.application_id, topic);
                 let extracts_time = declared.extracted_times.contains_key(topic);
@@ -259,7 +259,7 @@ impl TaskOrder {
             Step::Hold => 0,
             _ if version.step < instruction.role_since => {
                 // The promotion has written replies and repeated calls to the changelogs, so restore them.
-                let declared = &self.topology.history_plan().journal;
+                let declared = &self.topology.plan().history_plan().journal;
                 let is_written = |store: &Arc<str>| {
                     let holds_calls = |repeat: &Repeat| matches!(repeat, Repeat::Hold(own) if own == store);
                     declared.request_stores.as_flattened().contains(store) || declared.repeats.values().any(holds_calls)

@@ -8,11 +8,10 @@ use crate::TopicPartition;
 
 /// A fingerprint of a record's key, value and timestamp. It ignores headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[doc(hidden)]
 pub struct RecordPrint(u64);
 
 impl RecordPrint {
-    /// Computes the fingerprint of a record for [`Producer::send`](crate::Producer::send).
+    /// Computes the fingerprint of a record for [`Producer::send`](crate::internal::Producer::send).
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Option<i64>) -> Self {
         // Unlike a hasher with random keys, this gives the same result on every machine and in every run.
         let mut hasher = DefaultHasher::new();
@@ -26,7 +25,6 @@ impl RecordPrint {
 /// A record that the producer accepted and a broker rejected for its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct RefusedRecord {
     /// Its destination.
     pub partition: TopicPartition,

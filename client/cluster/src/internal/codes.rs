@@ -80,7 +80,6 @@ pub const LOST: ErrorCode = -195;
 pub const MALFORMED: ErrorCode = -199;
 
 /// The remedy for [`UNSUPPORTED_VERSION`] from a broker without streams groups.
-#[doc(hidden)]
 pub const NO_STREAMS_GROUPS_ADVICE: &str = "choose group_protocol(GroupProtocol::Classic), or use Apache Kafka 4.2 or newer. \
     To use Kafka 4.2 or newer with streams groups enabled, set the feature streams.version to 1, and list `streams` in \
     group.coordinator.rebalance.protocols";

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    TaskId, TopicInfo, TopologyDescription,
-    derivation::{copartitioned, derive, fixed_partition_counts, inputs},
+    TaskId, TopicInfo,
+    internal::{
+        TopologyDescription,
+        derivation::{copartitioned, derive, fixed_partition_counts, inputs},
+    },
 };
 
 /// Status codes of heartbeat responses.

@@ -1,7 +1,7 @@
 //! Derives the partition counts of repartition topics that declare none, as the group coordinator does.
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
+use crate::internal::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
 
 /// Pins existing repartition topics to their current partition count, if the derived count would differ.
 ///

@@ -10,7 +10,6 @@ use crate::Result;
 /// The client handles coordinator discovery, connections and version negotiation. A lost connection or a timeout
 /// completes a request with an error of class `Retry`. JoinGroup and SyncGroup requests time out a few seconds after
 /// the `rebalance_timeout_ms` of the most recent JoinGroup request.
-#[doc(hidden)]
 pub trait ClassicMember: Send {
     /// Sends a request.
     fn send(&mut self, request: ClassicRequest);

@@ -1,0 +1,6 @@
+//! The definitions and errors of state stores, and the state directory. The typed stores are in [`dsl::store`](crate::dsl::store).
+pub(crate) use millstream_state::internal;
+#[doc(inline)]
+pub use millstream_state::{
+    Header, Headers, Result, StateEngine, StateError, StoreBackend, StoreKind, StoreSpec, clean_up,
+};
