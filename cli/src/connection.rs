@@ -23,6 +23,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    pub(crate) fn open(&self) -> Result<(KafkaCluster, StreamsConfig)> {
+        let config = self.config()?;
+        Ok((cluster(&config)?, config))
+    }
+
     pub(crate) fn config(&self) -> Result<StreamsConfig> {
         let usage_error = |error: millstream::error::Error| Failure::new(Exit::Usage, error.to_string());
         let mut config = match &self.properties {
@@ -41,7 +46,7 @@ impl Connection {
     }
 }
 
-pub(crate) fn cluster(config: &StreamsConfig) -> Result<KafkaCluster> {
+fn cluster(config: &StreamsConfig) -> Result<KafkaCluster> {
     config.cluster().map_err(|error| {
         let advice = "set the connection with --bootstrap HOST:PORT, --property KEY=VALUE or --properties FILE";
         Failure::new(Exit::Usage, format!("{error}; {advice}"))

@@ -46,8 +46,8 @@ impl Arguments {
         if let Command::Topology(command) = &self.command {
             return topology::run(command, terminal);
         }
-        let config = self.connection.config()?;
-        self.dispatch(&connection::cluster(&config)?, &config, terminal)
+        let (cluster, config) = self.connection.open()?;
+        self.dispatch(&cluster, &config, terminal)
     }
 
     /// Runs the command on the given cluster.

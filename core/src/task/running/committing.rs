@@ -109,10 +109,8 @@ impl Task {
         };
         self.committed.begin(&self.ops);
         let (task, needs_one) = ((&self.ops, &self.logs), signed && self.ops.dirty);
-        // Kafka Streams must be able to continue from the offsets of an unordered topology.
-        let is_compact = self.inputs.order().is_some();
         self.committed
-            .offsets(&mut self.inputs, task, &common, needs_one, is_compact)
+            .offsets(&mut self.inputs, task, &common, needs_one, self.compact_offsets)
     }
 
     /// Lets the task process records while its commit is in flight. If the commit fails, the task must be closed.

@@ -58,6 +58,8 @@ pub struct Task {
     /// Whether the task's repartition topics are partitioned by the key bytes of the input records. Committed with the
     /// offsets.
     by_input: bool,
+    /// Whether the offset metadata uses the compact form, which Kafka Streams cannot read. An ordered topology does.
+    compact_offsets: bool,
     pause: pause::Pause,
     /// Whether the task needs no turn as long as it is not dirty.
     sleeps: bool,
@@ -87,6 +89,7 @@ impl Task {
             logs: TaskLogs::default(),
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             by_input: false,
+            compact_offsets: false,
             pause: Default::default(),
             sleeps: false,
             awaits_flush: false,

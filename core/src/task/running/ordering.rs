@@ -29,6 +29,7 @@ impl Task {
         store: Rc<dyn ChunkStore>,
         wall_ms: i64,
     ) {
+        self.compact_offsets = topology.event_time().ordering_slack().is_some();
         let (task, time) = ((&self.ops, &self.logs), (wall_ms, self.time.is_rewound()));
         if self.inputs.order_by(task, topology, collector, store, time) {
             self.time.use_lane_idle_time();

@@ -1,7 +1,7 @@
 //! Tests topic administration with the native admin client.
 use std::time::{Duration, Instant};
 
-use millstream::cluster::{Cluster, ErrorClass, Isolation, TopicInfo, TopicPartition, rdkafka::KafkaCluster};
+use millstream::cluster::{Cluster, ErrorClass, Isolation, TopicInfo, TopicPartition, kafka::KafkaCluster};
 
 use super::support::Kafka;
 use crate::support::{TIMEOUT, done, send, unique};
