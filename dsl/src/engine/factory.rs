@@ -149,8 +149,6 @@ pub struct NodeScope<'a> {
     /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,
     pub(crate) writes_internal_topic: bool,
-    /// Whether the node is the sink of a topic that needs no values.
-    pub(crate) omits_values: bool,
     /// The repartition topics that are partitioned by the key bytes of the input records.
     pub(crate) by_input_key: &'a [Arc<str>],
     /// The repartition topics, by the name of their source node.

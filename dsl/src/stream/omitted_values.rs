@@ -1,7 +1,7 @@
-//! The placeholder that a record has instead of its value, in a repartition topic that feeds only counts.
+//! Reads the placeholder that release 8dcc7d3c writes instead of a value, in a repartition topic that feeds only counts.
 //!
-//! It is used only with serdes that cannot read it, so it is never mistaken for a value, nor a value for it.
-//! `topology/counted_topics.rs` says which topics omit values.
+//! It occurs only with serdes that cannot read it, so it is never mistaken for a value, nor a value for it.
+//! `topology/counted_topics.rs` says which readers accept it.
 use std::{rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -33,14 +33,6 @@ pub(crate) fn rejects_placeholder<V>(serde: &dyn Serde<V>) -> bool {
 /// Returns whether a count with this serde counts every value. Otherwise it needs the values, to drop the nulls.
 pub(crate) fn has_no_null<V>(serde: &dyn Serde<V>) -> bool {
     is_built_in(serde) && serde.null().is_none()
-}
-
-/// Returns what is sent instead of a value.
-pub(super) fn omit(value: &[u8]) -> &[u8] {
-    match value.len() > PLACEHOLDER.len() {
-        true => PLACEHOLDER,
-        false => value,
-    }
 }
 
 /// Reads the placeholder as `None`, and any other value with the serde that it wraps.

@@ -8,7 +8,7 @@ use std::{
 
 use millstream_state::Headers;
 
-use super::{omitted_values::omit, relay::Destination};
+use super::relay::Destination;
 use crate::{
     engine::{
         BoxError, CollectorError, DropReason, HandlerState, NodeScope, OutgoingRecord, ProcessError, ProcessErrorKind,
@@ -56,8 +56,6 @@ pub(super) struct Output {
     by_input_key: bool,
     /// Whether the topology deserializes the records of the topic.
     is_read_again: bool,
-    /// An omitted value is still serialized, so that the same records fail as in a replay and in the test driver.
-    omits_values: bool,
     /// Whether records go to a repartition topic first, with their destination in a header.
     names_destination: bool,
     /// The headers of requests, which would make the record a request for the next application.
@@ -81,7 +79,6 @@ impl Output {
             has_partitioner: shape.has_partitioner,
             by_input_key: by_input_key && !has_input_keys,
             is_read_again: scope.writes_internal_topic,
-            omits_values: scope.omits_values,
             names_destination: false,
             private_headers: private_headers.cloned().unwrap_or_default(),
             key_buffer: RefCell::default(),
@@ -133,7 +130,7 @@ impl Output {
             partition: None,
             partition_key: key_to_hash.map(|key| content.partition_bytes(key).unwrap_or(key)),
             key,
-            value: if self.omits_values { value.map(omit) } else { value },
+            value,
             timestamp,
             headers,
         };

@@ -1,18 +1,17 @@
 //! Finds the repartition topics of an exact topology that feed only counts, and so need no values.
 //!
-//! Their readers always accept records with and without values. Their writers omit values only if start-up has found
-//! the topic in `Manifest::topics_without_values`.
+//! Their readers accept the placeholders that release 8dcc7d3c writes instead of values. `Manifest::topics_without_values`
+//! lists the topics that may still have some. No topic is added to that list.
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
 };
 
 use super::{
-    TopicRef, Topology, TopologyWriter,
-    node::{NodeKind, topic_readers, with_upstream},
-    source_errors::inherited_errors,
+    Topology, TopologyWriter,
+    node::{NodeKind, with_upstream},
 };
-use crate::engine::{Handlers, NodeFactory, SourceErrors, SourceFactory};
+use crate::engine::{NodeFactory, SourceFactory};
 
 /// The variants of nodes whose input may lack values, by name. A source and its counts must change together.
 #[derive(Clone, Default)]
@@ -65,25 +64,4 @@ impl Topology {
         let topics = sources.flat_map(|n| self.inner.nodes[*n].source_topics());
         topics.map(|topic| topic.full_name(application_id)).collect()
     }
-
-    /// Returns whether the sink of a topic omits values. It does not if the topic's errors have a handler or dead letters:
-    /// both get the value of a failed record, and after a downgrade, a handler would skip each record without one.
-    pub(super) fn omits_values(&self, topic: &TopicRef, application_id: &str, handlers: &Handlers) -> bool {
-        let has_own_errors = |reader| inherited_errors(&self.inner, reader).is_some_and(SourceErrors::is_set);
-        self.topics_without_values.contains(&topic.full_name(application_id))
-            && handlers.deserialization.always_fails()
-            && handlers.dead_letter_topic.is_none()
-            && !handlers.keep_source_bytes
-            && !topic_readers(&self.inner.nodes, topic).any(has_own_errors)
-    }
-}
-
-/// Lets the writers of these topics omit values. The stored manifest must list them.
-pub fn omit_values(topology: &mut Topology, topics: BTreeSet<String>) {
-    topology.topics_without_values = topics;
-}
-
-/// Returns the argument of [`omit_values`].
-pub fn topics_without_values(topology: &Topology) -> &BTreeSet<String> {
-    &topology.topics_without_values
 }

@@ -38,7 +38,6 @@ pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology
         by_input_key: Vec::new(),
         version: None,
         input_key_holders: Vec::new(),
-        topics_without_values: Default::default(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(StoreBuilder::define).collect(),
             java_copartitions: java_copartitions(&writer),

@@ -107,7 +107,6 @@ fn assemble(
             is_backfilling,
             sink: sink.and_then(|n| u32::try_from(n).ok()).map(SinkIndex),
             writes_internal_topic: matches!(topic, Some(TopicRef::Internal(_))),
-            omits_values: topic.is_some_and(|topic| topology.omits_values(topic, &application_id, context.handlers())),
             sink_topic: topic.map(|topic| topic.full_name(&application_id).into()),
             by_input_key: &topology.by_input_key,
             repartition_topics: data.analysis.repartition_topics(),

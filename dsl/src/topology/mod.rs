@@ -164,8 +164,6 @@ pub struct Topology {
     by_input_key: Vec<Arc<str>>,
     /// The sub-topologies whose stores hold keys in the encoding of the input.
     input_key_holders: Vec<u32>,
-    /// The full names of the repartition topics whose writers may omit values.
-    topics_without_values: std::collections::BTreeSet<String>,
     version: Option<Arc<journal::VersionPlan>>,
 }
 const _: () = {

@@ -3,12 +3,7 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    slice::from_ref,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 
 use super::{
     history::WarmStart,
@@ -45,7 +40,6 @@ pub(super) struct Recorded {
     pub(super) pending: Option<UnrecordedManifest>,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
-    pub(super) topics_without_values: BTreeSet<String>,
     pub(super) whole_since: BTreeMap<String, i64>,
     /// The harmful settings that the internal topics still have.
     pub(super) unrepaired: Vec<Exposure>,
@@ -62,7 +56,6 @@ pub(super) async fn apply(
     let mut recorded = Recorded {
         pending: None,
         generation: plan.generation,
-        topics_without_values: plan.topics_without_values.clone(),
         whole_since: plan.whole_since.clone(),
         unrepaired: Vec::new(),
     };
@@ -245,7 +238,6 @@ async fn record_manifest(
         };
         require(first.agrees_with(&declared), &config.application_id)?;
         recorded.generation = first.generation;
-        recorded.topics_without_values = first.topics_without_values.clone();
         recorded.whole_since.extend(first.whole_since.clone());
     }
     Ok(())

@@ -48,25 +48,7 @@ use super::{
     },
     topics::Completeness,
 };
-use crate::{
-    clock::millis,
-    cluster::{
-        Admin, Cluster,
-        internal::{GroupClient, NoopWaker},
-    },
-    config::StreamsConfig,
-    dsl::{
-        internal::{
-            calls::{CallRuntime, Spawn},
-            changes::{manifest_of, omit_values},
-            manifest::Exposure,
-        },
-        topology::Topology,
-    },
-    error::{Error, ErrorKind, Result},
-    metrics::counters::Metrics,
-    state::StateEngine,
-};
+use crate::{clock::millis, cluster::{Admin, Cluster, internal::{GroupClient, NoopWaker}}, config::StreamsConfig, dsl::{internal::{calls::{CallRuntime, Spawn}, changes::manifest_of, manifest::Exposure}, topology::Topology}, error::{Error, ErrorKind, Result}, metrics::counters::Metrics, state::StateEngine};
 
 /// How long another version is given to join the group after it has recorded its manifest.
 const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
@@ -92,7 +74,7 @@ impl Startup {
         self.move_state(timer, admin, false).await?;
         let cluster = self.cluster.clone();
         let mut choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;
-        let (config, (mut plan, recorded)) = loop {
+        let (config, (plan, recorded)) = loop {
             let config = choice.configure(&self.config, !patterns.is_empty())?;
             let deployed = self
                 .deploy(&mut Session::new(timer, &*cluster, admin, &config)?, version.as_ref())
@@ -108,7 +90,6 @@ impl Startup {
             let mut session = Session::new(timer, &*cluster, admin, &config)?;
             session.retry(async |session| version.apply(session).await).await?;
         }
-        omit_values(&mut plan.topology, recorded.topics_without_values);
         let metrics = Arc::new(Metrics::default());
         Ok(Blueprint {
             completeness: Arc::new(self.completeness(timer, &plan, recorded.unrepaired, version.as_ref())),

@@ -1,8 +1,9 @@
-//! A repartition topic that feeds only counts has no values, and no deployment loses a count through that.
+//! Release 8dcc7d3c omits the values of a repartition topic that feeds only counts. No upgrade or deployment loses a count
+//! through that.
 use millstream::{
     ErrorKind, TopologyChanges,
     dsl::serde::{Serde, SerdeError},
-    internal::unstamped,
+    internal::{dsl::manifest::Manifest, unstamped},
     prelude::*,
     testing::Simulator,
 };
@@ -76,13 +77,41 @@ fn sent(env: &TestEnv, topic: &str) -> (usize, usize) {
     (whole, values().filter(|value| *value == OMITTED).count())
 }
 
-fn leave_unread(env: &TestEnv) {
-    let record = [("page1".to_owned(), OMITTED.to_vec())];
-    env.cluster.write(TOPIC, StringSerde, BytesSerde, record).unwrap();
+/// Appends a record to the repartition topic, as an instance does that stops before it reads the record. Its
+/// time is that of click 50.
+fn leave_unread(env: &TestEnv, value: &[u8]) {
+    let mut writer = env.cluster.writer(TOPIC, StringSerde, BytesSerde).unwrap();
+    writer.send_at("page1", value.to_vec(), 1_700_000_005_000).unwrap();
+    writer.flush().unwrap();
+}
+
+fn last_manifest(env: &TestEnv) -> Manifest {
+    let manifests: Vec<(String, Vec<u8>)> = env.cluster.read(MANIFEST, StringSerde, BytesSerde).unwrap();
+    Manifest::decode(&manifests.last().unwrap().1).unwrap()
+}
+
+/// Lists the topic in the first manifest, as release 8dcc7d3c does.
+fn list_topic(env: &TestEnv) {
+    let manifests: Vec<(String, String)> = env.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap();
+    let entries = format!(r#""generation":2,"topics_without_values":["{TOPIC}"],"reads_compact_offsets":true"#);
+    let listed = [("2", manifests[0].1.replace(r#""generation":1"#, &entries))];
+    env.cluster.write(MANIFEST, StringSerde, StringSerde, listed).unwrap();
+    assert!(last_manifest(env).topics_without_values.contains(TOPIC));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_kind_of_count_has_the_results_of_the_driver_without_values() {
+async fn a_new_topic_has_values_and_needs_no_stop_for_an_operator_that_reads_them() {
+    let (env, old, input) = (env(), exact(|b| count(&pages(b))), clicks(0..50));
+    assert_eq!(run(&env, &old, &input).await, on_driver(&old, &input));
+    assert_eq!(sent(&env, TOPIC), (50, 0));
+    assert!(last_manifest(&env).topics_without_values.is_empty());
+    leave_unread(&env, &[b'x'; VALUE_BYTES]);
+    let output = run(&env, &exact(|b| count_by_value(&pages(b))), &Input::new()).await;
+    assert_eq!(output["page1"].last().unwrap(), "Some(11)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_an_upgrade_every_kind_of_count_reads_an_unread_placeholder_like_a_value() {
     let counts: [fn(&Pages); 4] = [
         count,
         |pages| {
@@ -99,86 +128,36 @@ async fn every_kind_of_count_has_the_results_of_the_driver_without_values() {
         },
     ];
     for count in counts {
-        let (env, topology, input) = (env(), exact(|b| count(&pages(b))), clicks(0..50));
-        assert_eq!(run(&env, &topology, &input).await, on_driver(&topology, &input));
-        assert_eq!(sent(&env, TOPIC), (0, 50));
+        let topology = exact(|b| count(&pages(b)));
+        let upgrade = async |unread: Option<&[u8]>| {
+            let env = env();
+            run(&env, &topology, &clicks(0..20)).await;
+            list_topic(&env);
+            unread.into_iter().for_each(|value| leave_unread(&env, value));
+            run(&env, &topology, &Input::new()).await;
+            let output = run(&env, &topology, &clicks(100..120)).await;
+            assert_eq!(sent(&env, TOPIC), (40, usize::from(unread == Some(OMITTED))));
+            output
+        };
+        let output = upgrade(Some(OMITTED)).await;
+        assert_eq!(output, upgrade(Some(b"a value")).await);
+        assert_ne!(output, upgrade(None).await);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_are_sent_if_an_operator_a_handler_or_kafka_streams_may_read_them() {
-    let shared = exact(|b| {
-        let pages = pages(b);
-        count(&pages);
-        drop(pages.reduce_with(|_, last| last.clone(), "last"));
-    });
-    let late = exact(|b| {
-        let pages = pages(b);
-        pages.late("late").to("out");
-        let windows = pages.windowed_by(TimeWindows::of(seconds(1)).grace(seconds(0)));
-        drop(windows.count());
-    });
-    let skipping = exact(|b| count(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
-    let bytes = exact(|b| {
-        let clicks = b.stream(Consumed::topic("in").with(StringSerde, BytesSerde));
-        let pages = clicks.select_key(|user: &String, _: &Vec<u8>| user.to_uppercase());
-        drop(pages.group_by_key_with(Grouped::named("pages")).count());
-    });
-    let compatible = crate::support::site::topology(|b| count(&pages(b)));
-    let cases = [
-        (shared, TOPIC),
-        (late, TOPIC),
-        (skipping, TOPIC),
-        (bytes, TOPIC),
-        (compatible, "shop-pages-repartition"),
-    ];
-    for (topology, topic) in cases {
-        let env = env();
-        write(&env, &clicks(1..10));
-        env.run_as(app(&env), topology).await.unwrap();
-        assert_eq!(sent(&env, topic), (9, 0));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_an_earlier_release_has_recorded_keeps_its_values() {
-    let (env, topology) = (env(), exact(|b| count(&pages(b))));
-    run(&env, &topology, &clicks(1..10)).await;
-    let manifests = env.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap();
-    let entry = format!(r#""topics_without_values":["{TOPIC}"],"#);
-    let (_, last): &(String, String) = manifests.last().unwrap();
-    assert!(last.starts_with(r#"{"version":1,"#) && last.contains(&entry), "{last}");
-    let earlier = (last.replace(&entry, "")).replace(r#""generation":1"#, r#""generation":2"#);
-    (env.cluster
-        .write(MANIFEST, StringSerde, StringSerde, [("2", &*earlier)]))
-    .unwrap();
-
-    // Neither a restart nor a deployment that records a manifest rules out the return of that release.
-    run(&env, &topology, &clicks(11..20)).await;
+async fn a_topic_stays_listed_while_it_feeds_only_counts() {
+    let env = env();
+    run(&env, &exact(|b| count(&pages(b))), &clicks(1..4)).await;
+    list_topic(&env);
     let extended = exact(|b| {
         let pages = pages(b);
         count(&pages);
         drop(pages.count_with("more"));
     });
-    let output = run(&env, &extended, &clicks(21..30)).await;
-    assert_eq!(output["page2"].last().unwrap(), "Some(18)");
-    assert_eq!(sent(&env, TOPIC), (18, 9));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_a_deployment_adds_has_no_values_from_the_next_start() {
-    let env = env();
-    let copy = |b: &StreamsBuilder| drop(b.table_with::<String, String>("other", Materialized::named("other")));
-    env.cluster.create_topics(&["other"], 2).unwrap();
-    run(&env, &exact(copy), &Input::new()).await;
-    let topology = exact(|b| {
-        copy(b);
-        count(&pages(b));
-    });
-    run(&env, &topology, &clicks(1..10)).await;
-    let (whole, omitted) = sent(&env, TOPIC);
-    run(&env, &topology, &clicks(11..20)).await;
-    assert_eq!(sent(&env, TOPIC), (whole, omitted + 9));
+    run(&env, &extended, &clicks(4..7)).await;
+    let manifest = last_manifest(&env);
+    assert!(manifest.stores.contains_key("more") && manifest.topics_without_values.contains(TOPIC));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -186,30 +165,34 @@ async fn an_operator_that_needs_values_starts_only_after_the_records_without_the
     let env = env();
     let (old, new) = (exact(|b| count(&pages(b))), exact(|b| count_by_value(&pages(b))));
     run(&env, &old, &clicks(1..4)).await;
+    list_topic(&env);
     let running = env.start(app(&env), old.clone()).await;
     running.until_running(env.time_left()).await.unwrap();
     let plan = app(&env).dry_run_on(env.cluster.clone(), new.clone()).await;
     assert!(plan.unwrap().requires_stop());
     env.close(running).await.unwrap();
 
-    leave_unread(&env);
+    leave_unread(&env, OMITTED);
     let error = env.run_as(app(&env), new.clone()).await.unwrap_err();
     assert_error(&error, ErrorKind::TopologyChanged, "may have no values");
     run(&env, &old, &Input::new()).await;
     let output = run(&env, &new, &clicks(4..7)).await;
     assert_eq!(output["page1"].last().unwrap(), "Some(7)");
 
-    // The way back needs no stop, so the values stay.
+    assert!(last_manifest(&env).topics_without_values.is_empty());
+
+    // The way back needs no stop.
     let output = run(&env, &old, &clicks(7..10)).await;
     assert_eq!(output["page1"].last().unwrap(), "Some(10)");
-    assert_eq!(sent(&env, TOPIC), (6, 4));
+    assert_eq!(sent(&env, TOPIC), (9, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_handler_skips_a_record_that_lacks_a_needed_value() {
     let (env, old) = (env(), exact(|b| count(&pages(b))));
     run(&env, &old, &clicks(1..4)).await;
-    leave_unread(&env);
+    list_topic(&env);
+    leave_unread(&env, OMITTED);
     let new = exact(|b| count_by_value(&pages_of(b, Consumed::topic("in").on_error(LogAndContinue))));
     // The second start finds a manifest that no longer lists the topic, as after the loss of the manifest.
     for changes in [TopologyChanges::Always, TopologyChanges::default()] {
@@ -257,7 +240,7 @@ async fn a_count_drops_a_null_that_the_serde_of_its_topic_spells_out() {
     assert_eq!(output["page"].last().unwrap(), "Some(2)");
 }
 
-/// An instance that finds offsets, but not yet the manifest, cannot tell that the topic is new.
+/// The stored manifest lists no topic without values, although the topology has a topic that feeds only counts.
 #[test]
 fn instances_that_start_together_for_the_first_time_accept_the_first_manifest() {
     let topology = exact(|b| {

@@ -9,10 +9,7 @@ pub mod manifest;
 pub mod moves;
 mod returning;
 
-pub use super::{
-    counted_topics::{omit_values, topics_without_values},
-    keys::EmbeddedKey,
-};
+pub use super::keys::EmbeddedKey;
 pub use added_features::mark_added_features;
 pub use backfill::{BackfillPlan, plan_backfill};
 pub use completeness::{feature_sources, limit_completeness, mark_gap};

@@ -3,24 +3,9 @@
 //! Between start-up and that task, another version may have deployed, because it saw no member in the group. Start-up may
 //! also have left the manifest to be recorded now.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use crate::{
-    cluster::Admin,
-    dsl::internal::{
-        changes::{manifest_of, topics_without_values},
-        manifest::{Manifest, compare},
-        repeats,
-    },
-    error::{Error, ErrorKind},
-    runtime::{
-        io::{
-            manifests::{ManifestReader, ManifestWriter},
-            retry::{BACKOFF, Failure, POLL},
-        },
-        shared::{blueprint::Blueprint, preparations::non_rolling_change},
-    },
-};
+use crate::{cluster::Admin, dsl::internal::{changes::manifest_of, manifest::{Manifest, compare}, repeats}, error::{Error, ErrorKind}, runtime::{io::{manifests::{ManifestReader, ManifestWriter}, retry::{BACKOFF, Failure, POLL}}, shared::{blueprint::Blueprint, preparations::non_rolling_change}}};
 
 pub(super) struct ManifestCheck {
     blueprint: Arc<Blueprint>,
@@ -62,19 +47,19 @@ impl ManifestCheck {
 
     fn conflict(&self, current: &Manifest) -> Option<Error> {
         let b = &self.blueprint;
-        let declared = || manifest_of(&b.topology, &b.config.application_id);
-        let own = || Manifest {
-            topics_without_values: topics_without_values(&b.topology).clone(),
-            ..declared()
-        };
+        let declared = manifest_of(&b.topology, &b.config.application_id);
         let message = if current.generation > b.generation {
-            let own = own();
+            // This instance writes every value, so the other version may need them.
+            let own = Manifest {
+                topics_without_values: BTreeSet::new(),
+                ..declared
+            };
             let changes = compare(&own, current);
             format!(
                 "another version has been deployed meanwhile: {}",
                 non_rolling_change(&own, current, &changes)?.what
             )
-        } else if self.writer.is_some() && !(current.agrees_with(&declared()) && own().agrees_with(current)) {
+        } else if self.writer.is_some() && !current.agrees_with(&declared) {
             "another version has recorded its manifest first".to_owned()
         } else {
             return None;

@@ -78,8 +78,6 @@ pub(super) struct Plan {
     pub(super) needs_empty_group: bool,
     /// Whether a change is accepted only because its store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
-    /// See `Manifest::topics_without_values`.
-    pub(super) topics_without_values: BTreeSet<String>,
     /// The generation of the stored manifest, or zero.
     pub(super) generation: u64,
     /// See `Manifest::whole_since`.
@@ -110,7 +108,6 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         wait: None,
         needs_empty_group: false,
         assumes_no_other_version: false,
-        topics_without_values: BTreeSet::new(),
         generation: 0,
         whole_since: BTreeMap::new(),
         topics: Vec::new(),

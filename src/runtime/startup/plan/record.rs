@@ -1,7 +1,5 @@
 //! Plans the next manifest.
 
-use std::collections::BTreeSet;
-
 use super::{Action, Plan, review::Review, risks::input_offset_sum};
 use crate::{
     dsl::internal::manifest::{self, Retired},
@@ -16,7 +14,6 @@ use crate::{
 pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (Review { cx, old, new, .. }, facts) = (review, review.cx.facts);
     plan.generation = old.generation;
-    plan.topics_without_values = &old.topics_without_values & &new.topics_without_values;
     let found = facts.whole_since.clone().ok_or(Unknown::WholeSince)?;
     plan.whole_since = found.times;
     plan.warnings.extend(found.losses);
@@ -46,8 +43,8 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     let (mut manifest, mut retired) = (cx.manifest.clone(), old.retired.clone());
     manifest.generation = old.generation.saturating_add(1);
     (manifest.whole_since, manifest.exposures) = (plan.whole_since.clone(), plan.exposures.clone());
-    // The instance omits the values of an added topic only once it has read that list from the stored manifest.
-    manifest.topics_without_values = &plan.topics_without_values | &added_counted_topics(review)?;
+    // A topic may have unread placeholders for as long as it feeds only counts.
+    manifest.topics_without_values = &old.topics_without_values & &new.topics_without_values;
     for (name, store) in old.stores.clone() {
         if store.changelog.is_some() && !new.stores.contains_key(&name) {
             let offsets = input_offset_sum(facts, &store)?;
@@ -72,12 +69,4 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
         awaits_tasks: may_be_rejected && cx.config.group.is_classic(),
     });
     Ok(())
-}
-
-/// Returns the topics that feed only counts, and that no version has used yet. Any other topic keeps its values, because
-/// an earlier release may still read it, or may come back in a rollback.
-fn added_counted_topics(review: &Review<'_>) -> Known<BTreeSet<String>> {
-    let knows_old_topics = review.has_manifest() || !has_processed(review.cx.facts.offsets()?.values());
-    let added = (review.new.topics_without_values).difference(&review.old.repartition_topics);
-    Ok(added.filter(|_| knows_old_topics).cloned().collect())
 }

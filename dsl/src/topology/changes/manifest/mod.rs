@@ -194,7 +194,7 @@ impl Manifest {
         }
     }
 
-    /// Whether both describe the same stores and topics, and `other` needs no value that this version may omit.
+    /// Whether both describe the same stores and topics, and `other` needs no value that the topics of this one may lack.
     pub fn agrees_with(&self, other: &Self) -> bool {
         self.stores == other.stores
             && self.repartition_topics == other.repartition_topics
