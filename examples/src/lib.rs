@@ -6,8 +6,7 @@
 //! - `decisions`: real-time payment decisions from device and card history, evaluated against the injected fraud;
 //! - [`recommendations`]: builds a list of items for each user from clicks, and evaluates it against the next click.
 //!
-//! Each topology has its own module, so that tests can drive it without a cluster. A program runs its
-//! `exact_topology`, unless [`setup::CommonArguments::runs_exact`] finds `--at-least-once` or the state of an earlier version.
+//! Each topology has its own module, so that tests can drive it without a cluster.
 #[cfg(feature = "schemas")]
 pub mod decisions;
 pub mod payment_alerts;

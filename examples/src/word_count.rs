@@ -6,7 +6,7 @@ use clap::Parser;
 use millstream::prelude::*;
 
 use crate::BoxError;
-use crate::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, serve, start};
+use crate::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, require_exact_state, serve, start};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "word-count";
@@ -23,16 +23,8 @@ when the rain falls the mill turns
 no rain no stream no mill";
 
 /// Builds the topology, which reads lines from `LINES` and writes the count of each word to `COUNTS`.
-pub fn exact_topology() -> Result<Topology, BuildError> {
-    count_words(&StreamsBuilder::exact())
-}
-
-/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
 pub fn topology() -> Result<Topology, BuildError> {
-    count_words(&StreamsBuilder::new())
-}
-
-fn count_words(builder: &StreamsBuilder) -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::exact();
     builder
         .stream::<Option<String>, String>(LINES)
         .flat_map_values(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
@@ -47,7 +39,7 @@ fn count_words(builder: &StreamsBuilder) -> Result<Topology, BuildError> {
 #[derive(Parser, Debug)]
 #[command(about = "Counts words")]
 pub struct Arguments {
-    /// Cluster, guarantee, threads.
+    /// Cluster and threads.
     #[command(flatten)]
     pub common: CommonArguments,
     /// The number of times that the text is written to the input topic.
@@ -60,10 +52,8 @@ pub async fn run(arguments: &Arguments) -> Result<BTreeMap<String, i64>, BoxErro
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[LINES, COUNTS], PARTITIONS)?;
     let state = StateDir::of(&arguments.common)?;
-    let topology = match arguments.common.runs_exact(&*cluster, APPLICATION)? {
-        true => exact_topology()?,
-        false => topology()?,
-    };
+    require_exact_state(&*cluster, APPLICATION)?;
+    let topology = topology()?;
     if !arguments.common.generates() {
         serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
         return Ok(BTreeMap::new());

@@ -48,12 +48,9 @@ pub struct CommonArguments {
     /// stopped.
     #[arg(long)]
     pub generate: bool,
-    /// Use exactly-once processing. This is the default, except on state of the Kafka Streams-compatible mode.
+    /// Use exactly-once processing. An exact topology does so anyway.
     #[arg(long)]
     pub exactly_once: bool,
-    /// Use at-least-once processing, and therefore the Kafka Streams-compatible mode.
-    #[arg(long, conflicts_with = "exactly_once")]
-    pub at_least_once: bool,
     /// Stream threads.
     #[arg(long, default_value_t = 2, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1024))]
     pub threads: usize,
@@ -87,11 +84,6 @@ impl CommonArguments {
     /// Returns whether this run generates its own input. Such a run ends when it has processed that input.
     pub fn generates(&self) -> bool {
         self.generate || self.bootstrap.is_none()
-    }
-
-    /// Returns whether to run the topology of `StreamsBuilder::exact()`, rather than that of `new()`.
-    pub fn runs_exact(&self, cluster: &dyn Cluster, application_id: &str) -> Result<bool, BoxError> {
-        Ok(!self.at_least_once && can_be_exact(cluster, application_id)?)
     }
 
     fn close_options(&self) -> CloseOptions {
@@ -140,45 +132,27 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
     Ok(Arc::new(settings.bootstrap_servers(servers).cluster()?))
 }
 
-/// Returns false if the application has state from `StreamsBuilder::new()`. It then keeps that builder until it is
-/// reset, because a killed instance leaves records in repartition topics that an exact topology does not read.
-pub fn can_be_exact(cluster: &dyn Cluster, application_id: &str) -> Result<bool, BoxError> {
+/// Fails if the application has state from `StreamsBuilder::new()`. A killed instance leaves records in its repartition
+/// topics, which an exact topology does not read.
+pub fn require_exact_state(cluster: &dyn Cluster, application_id: &str) -> Result<(), BoxError> {
     let topics = cluster.admin(application_id)?.topics(START_TIMEOUT)?;
     let (prefix, manifests) = (format!("{application_id}-"), manifest::topic(application_id));
     let is_changelog = |topic: &String| topic.starts_with(&prefix) && topic.ends_with("-changelog");
     if !topics.iter().any(is_changelog) {
-        return Ok(true);
+        return Ok(());
     }
     // An instance records its manifest before its changelogs are created. The first releases recorded none.
     if topics.contains(&manifests)
         && let Some((_, last)) = cluster.read(&manifests, BytesSerde, BytesSerde)?.last()
         && Manifest::decode(last)?.exact
     {
-        return Ok(true);
+        return Ok(());
     }
-    tracing::warn!(
-        "continuing in the Kafka Streams-compatible mode, which wrote the existing state; for an exact topology, stop all \
-         instances and run `millstream reset {application_id}`"
-    );
-    Ok(false)
-}
-
-/// Returns whether the application can use ordered repartition topics. Returns false if an earlier version of the
-/// example has created the repartition topic `unordered_topic`. The application must then keep its old topics and state
-/// until it is reset.
-pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &str) -> Result<bool, BoxError> {
-    let topics = [format!("{application_id}-{unordered_topic}")];
-    let is_new = cluster
-        .admin(application_id)?
-        .partition_counts(&topics, START_TIMEOUT)?
-        .is_empty();
-    if !is_new {
-        tracing::warn!(
-            "continuing with the topology and state of an earlier version: a backlog can change results, and state never \
-             expires; to upgrade, stop all instances and run `millstream reset {application_id}`"
-        );
-    }
-    Ok(is_new)
+    Err(format!(
+        "{application_id} has the state of an earlier version of this example, which this version cannot continue; stop \
+         all instances and run `millstream reset {application_id}`, or keep running the earlier version"
+    )
+    .into())
 }
 
 /// Lets an example add its own settings and HTTP routes to those that all examples share.

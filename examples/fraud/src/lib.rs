@@ -23,7 +23,7 @@ pub use generator::{Event, Generator, InjectedFraud};
 pub use model::{Alert, CardPresent, Kind, Minute, Payment, Profile};
 pub use program::{Arguments, run};
 pub use summary::Summary;
-pub use topology::{exact_topology, topology};
+pub use topology::topology;
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "fraud-detection";

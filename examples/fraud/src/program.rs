@@ -10,9 +10,11 @@ use millstream::prelude::*;
 use super::generator::{Event, Generator, InjectedFraud};
 use super::model::{Alert, CardPresent, Payment, Profile};
 use super::summary::Summary;
-use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, exact_topology, topology};
+use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, topology};
 use millstream_examples_common::BoxError;
-use millstream_examples_common::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, serve, start};
+use millstream_examples_common::setup::{
+    CommonArguments, PARTITIONS, StateDir, connect, finish, require_exact_state, serve, start,
+};
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,7 +28,7 @@ const NEXT_STEPS: [&str; 3] = [
 #[derive(Parser, Debug)]
 #[command(about = "Finds fraud in card payments")]
 pub struct Arguments {
-    /// Cluster, guarantee, threads.
+    /// Cluster and threads.
     #[command(flatten)]
     pub common: CommonArguments,
     /// The number of payments to generate.
@@ -48,10 +50,8 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let begin = Instant::now();
     // Read only new alerts, because the topic may contain alerts from an earlier run on the same cluster.
     let alerts = cluster.reader(ALERTS, StringSerde, json::<Alert>(), StartOffset::Latest)?;
-    let topology = match arguments.common.runs_exact(&*cluster, APPLICATION)? {
-        true => exact_topology()?,
-        false => topology()?,
-    };
+    require_exact_state(&*cluster, APPLICATION)?;
+    let topology = topology()?;
     if !arguments.common.generates() {
         serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
         return Ok(Summary::default());

@@ -12,7 +12,7 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// Builds the topology. It reads payments, profiles and card-present events, and writes alerts. It also stores the
 /// highest-scoring alert of each card in the table [`RISK`].
-pub fn exact_topology() -> Result<Topology, BuildError> {
+pub fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::exact();
     // The output and the table share one repartition topic.
     let alerts =
@@ -20,15 +20,6 @@ pub fn exact_topology() -> Result<Topology, BuildError> {
     alerts.to(Produced::topic(ALERTS).with(StringSerde, json()));
     let risk = Materialized::named(RISK).with(StringSerde, json::<Alert>());
     let _ = alerts.group_by_key().reduce_with(rules::higher_scoring, risk);
-    builder.build()
-}
-
-/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
-pub fn topology() -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
-    find_alerts(&builder).to(Produced::topic(ALERTS).with(StringSerde, json()));
-    let alerts = builder.stream(Consumed::topic(ALERTS).with(StringSerde, json::<Alert>()));
-    let _ = alerts.group_by_key().reduce_with(rules::higher_scoring, RISK);
     builder.build()
 }
 

@@ -6,7 +6,7 @@ mod order_details;
 use clap::Parser;
 use millstream::{TopologyChanges, prelude::*};
 use millstream_connectors::Redis;
-use millstream_examples_common::setup::can_be_exact;
+use millstream_examples_common::setup::require_exact_state;
 
 use crate::amqp_bridge::TOPIC;
 
@@ -64,13 +64,11 @@ fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
     Ok(KafkaStreams::with_config(config))
 }
 
-/// Returns an exact builder, unless the program has the state of an earlier version.
+/// Returns an exact builder. Fails if the program has the state of an earlier version.
 fn builder(id: &str) -> Result<StreamsBuilder, BoxError> {
     let id = std::env::var("MILLSTREAM_APPLICATION_ID").unwrap_or_else(|_| id.to_owned());
-    Ok(match can_be_exact(&config(&id)?.cluster()?, &id)? {
-        true => StreamsBuilder::exact(),
-        false => StreamsBuilder::new(),
-    })
+    require_exact_state(&config(&id)?.cluster()?, &id)?;
+    Ok(StreamsBuilder::exact())
 }
 
 /// Returns a topology that reads `topic` and discards the records. Source and sink connectors run only on instances

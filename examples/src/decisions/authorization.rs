@@ -69,9 +69,9 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
     let [cents] = features.sum("cents", [hours(1)], |payment| {
         i64::from(u32::try_from(payment.cents).unwrap_or(u32::MAX))
     });
-    // `exact()` implies this handler, but an application that an earlier release has started still uses `new()`.
-    let source = Consumed::<String, Payment>::topic(AUTHORIZATIONS).on_error(LogAndContinue);
-    let cards = builder.requests(source, REPLIES).group_by_key();
+    let cards = builder
+        .requests::<String, Payment>(AUTHORIZATIONS, REPLIES)
+        .group_by_key();
     let histories = cards.rolling(features, move |_, recent| History {
         payments_in_a_minute: recent[payments],
         cents_in_an_hour: recent[cents],

@@ -23,8 +23,6 @@ mod authorization;
 #[cfg(feature = "rocksdb")]
 mod chaos;
 mod generator;
-mod legacy;
-pub mod memory;
 mod model;
 mod program;
 pub mod rules;
@@ -35,7 +33,7 @@ mod versions;
 pub use generator::{Event, Generator};
 pub use model::{Chargeback, Customer, Decision, Evidence, Payment, Verdict};
 pub use program::{Arguments, Quality, run};
-pub use topology::{exact_topology, topology, topology_with};
+pub use topology::{topology, topology_with};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "card-decisions";

@@ -51,7 +51,7 @@ pub struct Evidence {
 
 /// An update to a device's history: a payment or a chargeback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Sign {
+pub(super) enum Sign {
     /// The card, and a payment that was made with it on this device.
     Payment(String, Payment),
     /// An earlier payment from this device has received a chargeback.
@@ -99,13 +99,6 @@ pub(super) struct Case {
     pub customer: Option<Customer>,
 }
 
-/// The recent payments of a card. Only the legacy topology stores this.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Card {
-    /// The timestamp and the country of each payment, oldest first.
-    pub payments: Vec<(i64, String)>,
-}
-
 /// The outcome for a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -134,5 +127,5 @@ pub struct Decision {
 }
 
 millstream::json_serde!(
-    Payment, Customer, Chargeback, Evidence, Sign, Device, Countries, Case, Card, Decision
+    Payment, Customer, Chargeback, Evidence, Sign, Device, Countries, Case, Decision
 );

@@ -16,11 +16,11 @@ use super::chaos::Chaos;
 use super::generator::{Event, Generator};
 use super::model::{Chargeback, Decision, Payment, Verdict};
 use super::scoring::{Scorer, ScoringService};
-use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, authorization, legacy, topology::define};
+use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, authorization, topology::define};
 use super::{AUTHORIZATIONS, REPLIES, RULE_CHANGES};
 use crate::BoxError;
 use crate::setup::{
-    CommonArguments, Extension, PARTITIONS, StateDir, can_order, connect, finish, serve_with, start_with,
+    CommonArguments, Extension, PARTITIONS, StateDir, connect, finish, require_exact_state, serve_with, start_with,
 };
 
 /// Input is written in steps that cover this much event time. The program waits for the decisions after each step.
@@ -32,7 +32,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 #[derive(Parser, Debug)]
 #[command(about = "Decides card payments while the customer waits")]
 pub struct Arguments {
-    /// Cluster, guarantee, threads.
+    /// Cluster and threads.
     #[command(flatten)]
     pub common: CommonArguments,
     /// The number of legitimate payments to generate; fraudulent ones are added.
@@ -48,7 +48,7 @@ pub struct Arguments {
     #[arg(long)]
     pub authorize: bool,
     /// Instead, build a new version beside a live one on the in-process cluster, switch to it, and switch back.
-    #[arg(long, conflicts_with_all = ["bootstrap", "at_least_once", "state_dir", "payments", "cards", "seed"])]
+    #[arg(long, conflicts_with_all = ["bootstrap", "state_dir", "payments", "cards", "seed"])]
     #[cfg_attr(feature = "http", arg(conflicts_with = "http"))]
     pub versions: bool,
     /// Start two more instances, and kill one of them every ten seconds. Needs --bootstrap, and state on disk.
@@ -88,7 +88,8 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let mut decisions = cluster.reader(DECISIONS, StringSerde, json::<Decision>(), StartOffset::Latest)?;
     let service = ScoringService::start().await?;
     let authorizes = arguments.authorize || common.bootstrap.is_none();
-    let (topology, ordered) = topology_for(&*cluster, &common, Scorer::at(service.address()), authorizes)?;
+    require_exact_state(&*cluster, APPLICATION)?;
+    let topology = topology_for(&*cluster, Scorer::at(service.address()), authorizes)?;
     let requests = Requests::of(&cluster, authorizes)?;
     if !common.generates() {
         serve_with(APPLICATION, topology, &cluster, &common, &state, &requests).await?;
@@ -108,9 +109,9 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     writers.write_customers(&generator, before_ms)?;
     app.until_caught_up(CATCH_UP_TIMEOUT).await?;
 
-    // With ordered repartition topics, the verdicts do not depend on how far the input runs ahead, so it is written in
-    // larger steps. `--chaos` keeps the small steps, so that the run lasts long enough to kill instances.
-    let step_ms = if ordered { 8 * STEP_MS } else { STEP_MS };
+    // The verdicts do not depend on how far the input runs ahead, so it is written in large steps. `--chaos` takes
+    // small ones, so that the run lasts long enough to kill instances.
+    let step_ms = 8 * STEP_MS;
     #[cfg(feature = "rocksdb")]
     let step_ms = if arguments.chaos { STEP_MS } else { step_ms };
     let mut decided: BTreeMap<u64, Vec<Verdict>> = BTreeMap::new();
@@ -142,25 +143,13 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     Ok(quality)
 }
 
-/// Returns the current topology and `true`, or the legacy topology and `false` if the legacy topics already exist.
-fn topology_for(
-    cluster: &dyn Cluster,
-    common: &CommonArguments,
-    scorer: Scorer,
-    authorizes: bool,
-) -> Result<(Topology, bool), BoxError> {
-    if can_order(cluster, APPLICATION, "by-device-repartition")? {
-        let builder = define(scorer, common.runs_exact(cluster, APPLICATION)?);
-        if authorizes {
-            authorization::prepare(cluster)?;
-            authorization::add_to(&builder);
-        }
-        Ok((builder.build()?, true))
-    } else if authorizes {
-        Err(format!("--authorize needs the current topology: run `millstream reset {APPLICATION}` first").into())
-    } else {
-        Ok((legacy::topology()?, false))
+fn topology_for(cluster: &dyn Cluster, scorer: Scorer, authorizes: bool) -> Result<Topology, BoxError> {
+    let builder = define(scorer);
+    if authorizes {
+        authorization::prepare(cluster)?;
+        authorization::add_to(&builder);
     }
+    Ok(builder.build()?)
 }
 
 #[cfg(not(feature = "rocksdb"))]
@@ -188,8 +177,6 @@ fn child_arguments(common: &CommonArguments, authorizes: bool) -> Vec<String> {
     }
     arguments.extend(["--group-protocol".to_owned(), "classic".to_owned()]);
     arguments.extend(["--threads".to_owned(), common.threads.to_string()]);
-    arguments.extend(common.exactly_once.then(|| "--exactly-once".to_owned()));
-    arguments.extend(common.at_least_once.then(|| "--at-least-once".to_owned()));
     arguments.extend(authorizes.then(|| "--authorize".to_owned()));
     arguments
 }
@@ -331,45 +318,9 @@ mod tests {
         let common = Arguments::parse_from(["card_decisions", "--threads", "1"]).common;
         let (cluster, state) = (connect(&common)?, StateDir::of(&common)?);
         cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], 1)?;
-        let (topology, _) = topology_for(&*cluster, &common, Scorer::in_process(), true)?;
+        let topology = topology_for(&*cluster, Scorer::in_process(), true)?;
         assert!(topology.event_time().is_exact());
         let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
-        Ok(app.close(CloseOptions::default()).await?)
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_chargeback_finds_a_payment_that_an_earlier_version_decided() -> Result<(), BoxError> {
-        let common = Arguments::parse_from(["card_decisions", "--threads", "1"]).common;
-        let (cluster, state) = (connect(&common)?, StateDir::of(&common)?);
-        cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], 1)?;
-        assert!(topology_for(&*cluster, &common, Scorer::in_process(), false)?.1);
-        let payment = |id| {
-            Event::Payment(
-                "card".into(),
-                Payment {
-                    id,
-                    cents: 500,
-                    country: "AT".into(),
-                    device: "phone".into(),
-                },
-            )
-        };
-        let mut writers = InputWriters::new(&*cluster)?;
-        let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
-        let app = start(APPLICATION, legacy::topology()?, &cluster, &common, &state).await?;
-        writers.write_events(&[(now_ms, payment(1))])?;
-        app.until_caught_up(CATCH_UP_TIMEOUT).await?;
-        app.close(CloseOptions::default()).await?;
-
-        let (topology, _) = topology_for(&*cluster, &common, Scorer::in_process(), false)?;
-        let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
-        for event in [Event::Chargeback(1, Chargeback { reason: String::new() }), payment(2)] {
-            writers.write_events(&[(now_ms + 1, event)])?;
-            app.until_caught_up(CATCH_UP_TIMEOUT).await?;
-        }
-        let decisions = cluster.read(DECISIONS, StringSerde, json::<Decision>())?;
-        let verdicts: Vec<_> = decisions.iter().map(|(_, decision)| decision.verdict).collect();
-        assert_eq!(verdicts, [Verdict::Approve, Verdict::Decline]);
         Ok(app.close(CloseOptions::default()).await?)
     }
 }

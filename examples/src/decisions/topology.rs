@@ -13,35 +13,20 @@ const DISPUTE_DAYS: u64 = 120;
 ///
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
-pub fn exact_topology() -> Result<Topology, BuildError> {
-    define(Scorer::in_process(), true).build()
-}
-
-/// Like [`topology_with`], with scoring in this process. It does no I/O, so it also runs in the simulator.
-///
-/// # Errors
-/// Fails only if the topology is edited incorrectly.
 pub fn topology() -> Result<Topology, BuildError> {
     topology_with(Scorer::in_process())
 }
 
-/// Like [`exact_topology`], in the Kafka Streams-compatible mode: for at-least-once and the state of earlier versions.
-/// It decides with `scorer`.
+/// Like [`topology`], but decides with `scorer`.
 ///
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
 pub fn topology_with(scorer: Scorer) -> Result<Topology, BuildError> {
-    define(scorer, false).build()
+    define(scorer).build()
 }
 
-pub(super) fn define(scorer: Scorer, is_exact: bool) -> StreamsBuilder {
-    let builder = if is_exact {
-        StreamsBuilder::exact()
-    } else {
-        let compatible = StreamsBuilder::new();
-        compatible.event_time(EventTime::ordered());
-        compatible
-    };
+pub(super) fn define(scorer: Scorer) -> StreamsBuilder {
+    let builder = StreamsBuilder::exact();
     let customers = builder.debezium_table::<String, Customer>(CUSTOMERS, StringSerde);
     let evidence = with_device_history(&builder.stream(PAYMENTS), &builder.stream(CHARGEBACKS));
 

@@ -23,7 +23,7 @@ const ITEM: &str = "item itemid product productid sku article articleid aid movi
 #[command(mut_group("FileFlags", |group| group.requires("file")))]
 pub struct FileArguments {
     /// Back-test on this CSV, JSON Lines or Parquet file. With --http or --bootstrap, then start warm from it.
-    #[arg(conflicts_with_all = ["generate", "at_least_once", "visits", "people", "seed"])]
+    #[arg(conflicts_with_all = ["generate", "visits", "people", "seed"])]
     pub(super) file: Option<PathBuf>,
     /// The column with the visit or the user (default: recognized by its name).
     #[arg(long, alias = "session", value_name = "COLUMN", requires = "file")]

@@ -12,17 +12,12 @@
 //!
 //! The back-test keeps the file in memory. It skips and counts rows without a visit or an item; any other bad row ends
 //! the run. A visit expires after 30 days without a click, and a pair after 365 days, also in the back-test.
-//!
-//! With `--at-least-once`, or on the state of an earlier release, the program runs a topology that learns only when a
-//! session has ended.
 mod algorithm;
 mod back_test;
 mod click_file;
-mod compatible;
 mod generator;
+mod hit_rate;
 mod item;
-mod legacy;
-mod lists;
 mod model;
 mod program;
 mod reports;
@@ -30,12 +25,11 @@ mod topology;
 
 pub use algorithm::{Context, Counts, Options, Recommended, Seen};
 pub use click_file::FileArguments;
-pub use compatible::topology;
 pub use generator::Generator;
 pub use item::Item;
-pub use model::{Click, Entry, List, Neighbours, Quality, Trending, Visit};
+pub use model::{Click, Entry, List, Quality, Trending};
 pub use program::{Arguments, run};
-pub use topology::{exact_topology, recommend};
+pub use topology::{recommend, topology};
 
 /// `application.id` of the example.
 pub const APPLICATION: &str = "recommendations";

@@ -10,31 +10,6 @@ pub struct Click {
     pub item: String,
 }
 
-/// The items that a user viewed in one session.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Visit {
-    /// Distinct items, in the order of their first view.
-    pub items: Vec<String>,
-}
-
-/// The items that were viewed in the same visits as a given item.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Neighbours {
-    /// The number of shared visits per item.
-    pub times: BTreeMap<String, u32>,
-}
-
-/// The items to recommend to a user because of one click.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Suggestion {
-    /// The user who clicked.
-    pub person: String,
-    /// The item that was clicked.
-    pub because: String,
-    /// The items that are most often viewed together with the clicked item, most frequent first.
-    pub items: Vec<String>,
-}
-
 /// An item on a list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
@@ -77,4 +52,4 @@ pub struct Quality {
     pub popular: u64,
 }
 
-millstream::json_serde!(Click, Visit, Neighbours, Suggestion, List, Trending, Quality);
+millstream::json_serde!(Click, List, Trending, Quality);

@@ -12,10 +12,10 @@ use super::click_file::{ClickFile, FileArguments};
 use super::generator::{CLICK_INTERVAL_MS, Generator};
 use super::model::{Click, Quality};
 use super::topology::service;
-use super::{APPLICATION, CLICKS, Options, QUALITY, TRENDING, back_test, legacy, topology};
+use super::{APPLICATION, CLICKS, Options, QUALITY, TRENDING, back_test};
 use crate::BoxError;
 use crate::setup::{
-    CommonArguments, Extension, PARTITIONS, StateDir, can_order, connect, finish, serve, serve_with, start,
+    CommonArguments, Extension, PARTITIONS, StateDir, connect, finish, require_exact_state, serve, serve_with, start,
 };
 
 /// The timeout for processing one batch of generated clicks.
@@ -25,7 +25,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Parser, Debug)]
 #[command(about = "Recommends items to people, and learns from what they click")]
 pub struct Arguments {
-    /// Cluster, guarantee, threads.
+    /// Cluster and threads.
     #[command(flatten)]
     pub common: CommonArguments,
     /// The number of visits to generate, with five or six clicks each.
@@ -58,18 +58,8 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
     let mut quality_reader = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
-    let ordered = can_order(&*cluster, APPLICATION, &format!("{}-repartition", super::LISTS))?;
-    let topology = if ordered && arguments.common.runs_exact(&*cluster, APPLICATION)? {
-        service(Consumed::topic(CLICKS), arguments.options)?
-    } else if arguments.options.revisits {
-        return Err(
-            "`--revisits` needs the exact topology; remove `--at-least-once`, and reset any earlier state".into(),
-        );
-    } else if ordered {
-        topology()?
-    } else {
-        legacy::topology()?
-    };
+    require_exact_state(&*cluster, APPLICATION)?;
+    let topology = service(Consumed::topic(CLICKS), arguments.options)?;
     if !arguments.common.generates() {
         serve(APPLICATION, topology, &cluster, &arguments.common, &state).await?;
         return Ok(Quality::default());
@@ -83,12 +73,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let count = clicks.len();
     let mut writer = cluster.writer(CLICKS, StringSerde, json::<Click>())?;
     let mut quality = Quality::default();
-    // The legacy topology has no event-time ordering, so it must process a user's click before the next one is written.
-    let step_ms = if ordered {
-        5 * CLICK_INTERVAL_MS
-    } else {
-        CLICK_INTERVAL_MS
-    };
+    let step_ms = 5 * CLICK_INTERVAL_MS;
     for step in clicks.chunk_by(|(.., one), (.., next)| one / step_ms == next / step_ms) {
         for (person, click, at_ms) in step {
             writer.send_at(person.clone(), click.clone(), *at_ms)?;
@@ -126,6 +111,7 @@ async fn run_on_file(path: &Path, arguments: &Arguments) -> Result<(), BoxError>
     }
     let cluster = connect(common)?;
     cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;
+    require_exact_state(&*cluster, APPLICATION)?;
     let cut_over_ms = file.clicks.last().map_or(0, |(.., time)| time + 1);
     let topology = service(Consumed::topic(CLICKS).history_before(cut_over_ms), *options)?;
     serve_with(APPLICATION, topology, &cluster, common, &StateDir::of(common)?, &file).await

@@ -2,7 +2,7 @@
 use millstream::prelude::*;
 
 use super::algorithm::Recommended;
-use super::lists::{EVALUATED_TOP_K, evaluate_click};
+use super::hit_rate::{EVALUATED_TOP_K, evaluate_click};
 use super::model::{Click, Trending};
 use super::{ALL, IDLE_DAYS, LISTS, QUALITY, TRENDING};
 
@@ -45,7 +45,7 @@ pub(super) fn publish(clicks: &KStream<String, Click>, recommended: &KStream<Str
 type Ranking = Option<Vec<(String, i64)>>;
 
 /// Converts a `Ranking` to `Trending`, whose `hour` starts one hour before the record's timestamp.
-pub(super) struct WithHour;
+struct WithHour;
 
 impl FixedKeyProcessor<String, Ranking, Option<Trending>> for WithHour {
     fn process(

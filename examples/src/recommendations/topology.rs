@@ -54,7 +54,7 @@ pub fn recommend(
 ///
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
-pub fn exact_topology() -> Result<Topology, BuildError> {
+pub fn topology() -> Result<Topology, BuildError> {
     service(Consumed::topic(CLICKS), Options::default())
 }
 

@@ -52,7 +52,7 @@ fn a_chargeback_stops_the_next_payment_with_the_device() {
 
 /// Returns generated payments as `(card, payment, timestamp)`, in time order.
 fn payments() -> Vec<(String, Payment, i64)> {
-    let generator = Generator::new(3, 20, 150, 2_000_000_000_000);
+    let generator = Generator::new(3, 20, 150, crate::exact::PAST_MS);
     let events = generator.events().iter().cloned();
     let payments = events.filter_map(|(at_ms, event)| match event {
         Event::Payment(card, payment) => Some((card, payment, at_ms)),

@@ -4,8 +4,9 @@ use clap::Parser;
 use millstream_examples::fraud::Kind;
 use millstream_examples::{fraud, word_count};
 
-async fn run_word_count(guarantee: &[&str]) {
-    let arguments = ["word_count", "--repeat", "50"].iter().chain(guarantee);
+#[tokio::test(flavor = "multi_thread")]
+async fn words_are_counted() {
+    let arguments = ["word_count", "--repeat", "50"];
     let counts = word_count::run(&word_count::Arguments::parse_from(arguments))
         .await
         .unwrap();
@@ -24,32 +25,11 @@ async fn run_word_count(guarantee: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn words_are_counted_at_least_once() {
-    run_word_count(&["--at-least-once"]).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn words_are_counted_exactly_once() {
-    run_word_count(&["--exactly-once"]).await;
-}
-
-async fn run_fraud_detection(guarantee: &[&str]) {
-    let arguments = ["fraud_detection", "--payments", "20000", "--cards", "2000"]
-        .iter()
-        .chain(guarantee);
+async fn injected_fraud_is_found() {
+    let arguments = ["fraud_detection", "--payments", "20000", "--cards", "2000"];
     // Fails unless all injected fraud was detected.
     let summary = fraud::run(&fraud::Arguments::parse_from(arguments)).await.unwrap();
     for kind in [Kind::Profile, Kind::Burst, Kind::Elsewhere] {
         assert!(summary.of(kind) > 0, "{kind:?}: {summary}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn injected_fraud_is_found_at_least_once() {
-    run_fraud_detection(&["--at-least-once"]).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn injected_fraud_is_found_exactly_once() {
-    run_fraud_detection(&["--exactly-once"]).await;
 }

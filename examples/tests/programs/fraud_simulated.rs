@@ -6,14 +6,21 @@ use millstream::prelude::*;
 use millstream::testing::{Faults, Simulator};
 use millstream_examples::fraud::{self, Alert, CardPresent, Event, Generator, Payment, Profile};
 
+/// The generated times are ahead of the simulator's clock, which an exact topology rejects. This makes them a day old.
+const SHIFT_MS: i64 = 414 * 86_400_000;
+
 fn simulator() -> Simulator {
     let generator = Generator::new(7, 12, 240);
-    let profiles: Vec<(String, Profile, i64)> = generator.profiles().collect();
+    let profiles = Vec::from_iter(
+        generator
+            .profiles()
+            .map(|(card, profile, at_ms)| (card, profile, at_ms - SHIFT_MS)),
+    );
     let (mut payments, mut presents) = (Vec::new(), Vec::new());
     for (card, event, at_ms) in generator.flatten() {
         match event {
-            Event::Payment(payment) => payments.push((card, payment, at_ms)),
-            Event::CardPresent(present) => presents.push((card, present, at_ms)),
+            Event::Payment(payment) => payments.push((card, payment, at_ms - SHIFT_MS)),
+            Event::CardPresent(present) => presents.push((card, present, at_ms - SHIFT_MS)),
         }
     }
     let config = StreamsConfig::new("fraud")

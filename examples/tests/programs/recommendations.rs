@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use clap::Parser;
+use millstream::prelude::*;
 use millstream::testing::{Simulator, TopologyTestDriver};
-use millstream::{ErrorKind, prelude::*};
 use millstream_examples::recommendations::{self, Click, Generator, Quality};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -18,13 +18,11 @@ async fn the_program_evaluates_every_click() {
 }
 
 fn assert_clicks_are_evaluated_once(seeds: Range<u64>) {
-    let clicks = Generator::new(5, 10, 40).clicks();
+    let clicks = Generator::new(5, 10, 40).ending_at(crate::exact::PAST_MS).clicks();
     let count = u64::try_from(clicks.len()).unwrap();
     let config = StreamsConfig::new("recommendations").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let simulator = Simulator::new(config, recommendations::topology().unwrap())
         .instances(3)
-        // A corrupt global table stops its instance, which reloads the table on restart.
-        .restart_after(|error| error.kind() == ErrorKind::State)
         .topic(recommendations::CLICKS, 4)
         .topic(recommendations::TRENDING, 1)
         .topic(recommendations::QUALITY, 1)
@@ -67,7 +65,7 @@ mod extended {
             .output(recommendations::QUALITY, StringSerde, json::<Quality>())
             .unwrap();
         let qualities = output.read_values().unwrap();
-        // Lists are empty until the first visits close after half an hour, so evaluate only the second half of the run.
+        // The first lists have learned little, so evaluate only the second half of the run.
         let (at_halfway, all) = (qualities[qualities.len() / 2], qualities[qualities.len() - 1]);
         let (foreseen, popular) = (all.foreseen - at_halfway.foreseen, all.popular - at_halfway.popular);
         assert!(foreseen > 3 * popular && foreseen > 300, "{at_halfway}, and then {all}");

@@ -17,9 +17,9 @@ fn with_connection(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
     own.chain(server.access().arguments()).collect()
 }
 
-fn run_word_count(server: &KafkaServer, guarantee: &[&str]) {
+fn run_word_count(server: &KafkaServer) {
     let input = ["word_count", "--generate", "--repeat", "50"];
-    let arguments = word_count::Arguments::parse_from(with_connection(server, &[&input, guarantee]));
+    let arguments = word_count::Arguments::parse_from(with_connection(server, &[&input]));
     let counts = block_on(word_count::run(&arguments)).unwrap();
     assert_eq!(counts.get("the"), Some(&300));
     assert_eq!(counts.values().sum::<i64>(), 1_350);
@@ -32,8 +32,8 @@ fn run_word_count(server: &KafkaServer, guarantee: &[&str]) {
 
 // An example has fixed topic names, so only one of its tests can use the shared broker.
 #[test]
-fn words_are_counted_at_least_once() {
-    run_word_count(&KafkaServer::shared().unwrap(), &["--at-least-once"]);
+fn words_are_counted() {
+    run_word_count(&KafkaServer::shared().unwrap());
 }
 
 fn run_fraud_on(server: &KafkaServer, options: &[&str]) {
@@ -83,24 +83,12 @@ type Instance = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 mod extended {
     use super::*;
 
-    #[test]
-    fn words_are_counted_exactly_once() {
-        run_word_count(&KafkaServer::start(1).unwrap(), &["--exactly-once"]);
-    }
-
-    #[test]
-    fn fraud_is_detected_at_least_once() {
-        run_fraud_on(&KafkaServer::start(1).unwrap(), &["--at-least-once"]);
-    }
-
     fn fraud_in_a_classic_group(version: &str) {
         let config = ServerConfig::new(1).version(version.parse().unwrap());
-        let classic = &["--group-protocol", "classic"][..];
-        for guarantee in [&["--exactly-once"][..], &["--at-least-once"]] {
-            // Each run needs its own cluster, because the runs under both guarantees write to the same topics.
-            let server = KafkaServer::start_with(&config).unwrap();
-            run_fraud_on(&server, &[classic, guarantee].concat());
-        }
+        run_fraud_on(
+            &KafkaServer::start_with(&config).unwrap(),
+            &["--group-protocol", "classic"],
+        );
     }
 
     #[test]
