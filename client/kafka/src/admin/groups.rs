@@ -39,10 +39,7 @@ pub(crate) async fn describe_streams_group(
         return Err(no_streams_groups("it does not support StreamsGroupDescribe"));
     }
     let mut response = connection
-        .exchange(describe::FRAME, |body| {
-            describe::encode_request(group_id, body);
-            Ok(())
-        })
+        .exchange(describe::FRAME, |body| describe::encode_request(group_id, body))
         .await?;
     let groups = describe::decode_response(&mut response).map_err(|_| malformed("StreamsGroupDescribe"))?;
     let group = groups

@@ -171,8 +171,7 @@ async fn send_heartbeat(
     });
     let mut response = connection
         .exchange(heartbeat::FRAME, |body| {
-            heartbeat::encode_request(group_id, request, offsets.as_deref(), body);
-            Ok(())
+            heartbeat::encode_request(group_id, request, offsets.as_deref(), body)
         })
         .await?;
     let response = heartbeat::decode_response(&mut response).map_err(|_| malformed("StreamsGroupHeartbeat"))?;

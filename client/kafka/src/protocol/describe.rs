@@ -1,18 +1,20 @@
 //! StreamsGroupDescribe (key 89), version 0: the topology, members and assignments of a group.
-use bytes::{BufMut, Bytes, BytesMut};
-use millstream_cluster::{
-    TopicInfo,
-    internal::{MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription},
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::{
+    messages::{
+        GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, TopicName,
+        streams_group_describe_response as received,
+    },
+    protocol::Decodable,
 };
+use millstream_cluster::{internal::{MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription}, Result, TopicInfo};
 
 use super::{
-    heartbeat::{flatten_tasks, get_tasks},
-    primitives::{
-        Decoded, Malformed, get_array, get_i8, get_i16, get_i32, get_i64, get_nullable, get_nullable_array,
-        get_nullable_string, get_string, get_u16, put_array, put_string, put_tags, skip_tags,
-    },
+    heartbeat::tasks,
+    primitives::{Decoded, Malformed},
+    text,
 };
-use crate::connection::Frame;
+use crate::connection::{Frame, frame::encode};
 
 pub(crate) const KEY: i16 = 89;
 pub(crate) const FRAME: Frame = Frame {
@@ -22,10 +24,9 @@ pub(crate) const FRAME: Frame = Frame {
     response_header: 1,
 };
 
-pub(crate) fn encode_request(group_id: &str, out: &mut BytesMut) {
-    put_array(out, &[group_id], |out, id| put_string(out, id));
-    out.put_u8(0); // include_authorized_operations
-    put_tags(out);
+pub(crate) fn encode_request(group_id: &str, out: &mut BytesMut) -> Result<()> {
+    let request = StreamsGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(group_id))]);
+    encode(&request, out, FRAME.version)
 }
 
 /// The description of a group, or its error.
@@ -45,103 +46,60 @@ pub(crate) struct Member {
     pub(crate) description: MemberDescription,
 }
 
-pub(crate) fn decode_response(from: &mut Bytes) -> Result<Vec<Group>, Malformed> {
-    let _throttle_ms = get_i32(from)?;
-    let groups = get_array(from, get_group)?;
-    skip_tags(from)?;
-    Ok(groups)
+pub(crate) fn decode_response(from: &mut Bytes) -> Decoded<Vec<Group>> {
+    let response = StreamsGroupDescribeResponse::decode(from, FRAME.version).map_err(|_| Malformed)?;
+    response.groups.into_iter().map(group).collect()
 }
 
-fn get_group(from: &mut Bytes) -> Decoded<Group> {
-    let error_code = get_i16(from)?;
-    let error_message = get_nullable_string(from)?;
-    let (_group_id, _state) = (get_string(from)?, get_string(from)?);
-    let (_epoch, _assignment_epoch) = (get_i32(from)?, get_i32(from)?);
-    let topology = get_nullable(from, get_topology)?.flatten();
-    let members = get_array(from, get_member)?;
-    let _authorized_operations = get_i32(from)?;
-    skip_tags(from)?;
+fn group(group: received::DescribedGroup) -> Decoded<Group> {
+    let parts = group.topology.and_then(|topology| topology.subtopologies);
     Ok(Group {
-        error_code,
-        error_message,
-        topology,
-        members,
+        error_code: group.error_code,
+        error_message: group.error_message.map(|message| message.to_string()),
+        topology: parts.map(|parts| TopologyDescription {
+            subtopologies: parts.iter().map(subtopology).collect(),
+        }),
+        members: group.members.iter().map(member).collect::<Decoded<_>>()?,
     })
 }
 
-fn get_topology(from: &mut Bytes) -> Decoded<Option<TopologyDescription>> {
-    let _epoch = get_i32(from)?;
-    let subtopologies = get_nullable_array(from, |from| {
-        let subtopology = SubtopologyDescription {
-            id: get_string(from)?,
-            source_topics: get_array(from, get_string)?,
-            repartition_sink_topics: get_array(from, get_string)?,
-            state_changelog_topics: get_array(from, get_topic)?,
-            repartition_source_topics: get_array(from, get_topic)?,
-            copartition_groups: Vec::new(),
-        };
-        skip_tags(from)?;
-        Ok(subtopology)
-    })?;
-    skip_tags(from)?;
-    Ok(subtopologies.map(|subtopologies| TopologyDescription { subtopologies }))
+fn subtopology(part: &received::Subtopology) -> SubtopologyDescription {
+    let names = |topics: &[TopicName]| topics.iter().map(|name| name.to_string()).collect();
+    SubtopologyDescription {
+        id: part.subtopology_id.to_string(),
+        source_topics: names(&part.source_topics),
+        repartition_sink_topics: names(&part.repartition_sink_topics),
+        state_changelog_topics: part.state_changelog_topics.iter().map(topic).collect(),
+        repartition_source_topics: part.repartition_source_topics.iter().map(topic).collect(),
+        copartition_groups: Vec::new(),
+    }
 }
 
-fn get_topic(from: &mut Bytes) -> Decoded<TopicInfo> {
-    let topic = TopicInfo {
-        name: get_string(from)?,
-        partitions: get_i32(from)?,
-        replication_factor: get_i16(from)?,
-        configs: get_array(from, get_pair)?,
+fn topic(topic: &received::TopicInfo) -> TopicInfo {
+    let configs = topic.topic_configs.iter();
+    TopicInfo {
+        name: topic.name.to_string(),
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        configs: configs
+            .map(|pair| (pair.key.to_string(), pair.value.to_string()))
+            .collect(),
+    }
+}
+
+fn member(member: &received::Member) -> Decoded<Member> {
+    let flatten = |list: &[received::TaskIds]| tasks(list.iter().map(|ids| (&*ids.subtopology_id, &*ids.partitions)));
+    let assigned = TaskLists {
+        active: flatten(&member.assignment.active_tasks)?,
+        standby: flatten(&member.assignment.standby_tasks)?,
+        warmup: flatten(&member.assignment.warmup_tasks)?,
     };
-    skip_tags(from)?;
-    Ok(topic)
-}
-
-fn get_pair(from: &mut Bytes) -> Decoded<(String, String)> {
-    let pair = (get_string(from)?, get_string(from)?);
-    skip_tags(from)?;
-    Ok(pair)
-}
-
-fn get_member(from: &mut Bytes) -> Decoded<Member> {
-    let id = get_string(from)?;
-    let member_epoch = get_i32(from)?;
-    let (_instance, _rack) = (get_nullable_string(from)?, get_nullable_string(from)?);
-    let (_client, host) = (get_string(from)?, get_string(from)?);
-    let _topology_epoch = get_i32(from)?;
-    let _process = get_string(from)?;
-    get_nullable(from, |from| {
-        let _address = (get_string(from)?, get_u16(from)?);
-        skip_tags(from)
-    })?;
-    let _client_tags = get_array(from, get_pair)?;
-    get_array(from, skip_task_offset)?;
-    get_array(from, skip_task_offset)?;
-    let assigned = get_assignment(from)?;
-    let _target = get_assignment(from)?;
-    let _is_classic = get_i8(from)?;
-    skip_tags(from)?;
     Ok(Member {
-        id,
-        host,
-        description: MemberDescription { member_epoch, assigned },
+        id: member.member_id.to_string(),
+        host: member.client_host.to_string(),
+        description: MemberDescription {
+            member_epoch: member.member_epoch,
+            assigned,
+        },
     })
-}
-
-fn skip_task_offset(from: &mut Bytes) -> Decoded<()> {
-    let _subtopology = get_string(from)?;
-    let (_partition, _offset) = (get_i32(from)?, get_i64(from)?);
-    skip_tags(from)
-}
-
-fn get_assignment(from: &mut Bytes) -> Decoded<TaskLists> {
-    let mut tasks = || get_array(from, get_tasks).map(|lists| flatten_tasks(Some(lists)));
-    let lists = TaskLists {
-        active: tasks()?,
-        standby: tasks()?,
-        warmup: tasks()?,
-    };
-    skip_tags(from)?;
-    Ok(lists)
 }

@@ -1,19 +1,21 @@
 //! StreamsGroupHeartbeat (key 88), version 0.
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use millstream_cluster::{
-    QueryEndpoint, TaskId, TopicInfo, TopicPartition,
-    internal::{
-        CopartitionGroup, HeartbeatRequest, HeartbeatResponse, SubtopologyDescription, TaskLists, TopologyDescription,
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::{
+    messages::{
+        GroupId, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, TopicName,
+        streams_group_heartbeat_request as sent, streams_group_heartbeat_response as received,
     },
+    protocol::Decodable,
 };
+use millstream_cluster::{internal::{CopartitionGroup, HeartbeatRequest, HeartbeatResponse, SubtopologyDescription, TaskLists}, QueryEndpoint, Result, TaskId, TopicInfo, TopicPartition};
 
-use super::primitives::{
-    Decoded, Malformed, get_array, get_i8, get_i16, get_i32, get_nullable_array, get_nullable_string, get_string,
-    get_u16, put_array, put_nullable_string, put_string, put_tags, put_varint, skip_tags,
+use super::{
+    primitives::{Decoded, Malformed},
+    text,
 };
-use crate::connection::Frame;
+use crate::connection::{Frame, frame::encode};
 
 pub(crate) const KEY: i16 = 88;
 pub(crate) const FRAME: Frame = Frame {
@@ -22,10 +24,6 @@ pub(crate) const FRAME: Frame = Frame {
     request_header: 2,
     response_header: 1,
 };
-const NULL: i8 = -1;
-const PRESENT: i8 = 1;
-/// The epoch is constant, because brokers do not support topology updates yet.
-const TOPOLOGY_EPOCH: i32 = 0;
 
 /// A task, the sum of its changelog offsets, and that of the end offsets.
 pub(crate) type TaskOffsets = (TaskId, i64, Option<i64>);
@@ -36,114 +34,85 @@ pub(crate) fn encode_request(
     request: &HeartbeatRequest,
     offsets: Option<&[TaskOffsets]>,
     out: &mut BytesMut,
-) {
-    put_string(out, group_id);
-    put_string(out, &request.member_id);
-    out.put_i32(request.member_epoch);
-    out.put_i32(request.endpoint_epoch);
-    put_nullable_string(out, None); // instance id: brokers before 4.4 reject static members
-    put_nullable_string(out, None); // rack id
-    out.put_i32(request.rebalance_timeout_ms);
-    match &request.topology {
-        Some(topology) => put_topology(out, topology),
-        None => out.put_i8(NULL),
-    }
-    put_task_lists(out, request.owned.as_ref());
-    put_nullable_string(out, request.process_id.as_deref());
-    match &request.user_endpoint {
-        Some((host, port)) => {
-            out.put_i8(PRESENT);
-            put_string(out, host);
-            out.put_u16(*port);
-            put_tags(out);
-        }
-        None => out.put_i8(NULL),
-    }
-    match &request.client_tags {
-        Some(tags) => put_array(out, tags, put_pair),
-        None => put_varint(out, 0),
-    }
-    match offsets {
-        Some(offsets) => {
-            put_task_offsets(out, offsets.iter().map(|(task, offset, _)| (*task, *offset)));
-            put_task_offsets(out, offsets.iter().filter_map(|(task, _, end)| Some((*task, (*end)?))));
-        }
-        None => out.put_slice(&[0, 0]),
-    }
-    out.put_u8(u8::from(request.shutdown_application));
-    put_tags(out);
-}
-
-fn put_task_offsets(out: &mut BytesMut, offsets: impl Iterator<Item = (TaskId, i64)>) {
-    put_array(out, &Vec::from_iter(offsets), |out, (task, offset)| {
-        put_string(out, &task.subtopology.to_string());
-        out.put_i32(task.partition);
-        out.put_i64(*offset);
-        put_tags(out);
+) -> Result<()> {
+    // The topology's epoch stays 0, because brokers do not support topology updates yet.
+    let topology = request.topology.as_ref().map(|topology| {
+        sent::Topology::default().with_subtopologies(topology.subtopologies.iter().map(subtopology).collect())
     });
+    let endpoint = (request.user_endpoint.as_ref())
+        .map(|(host, port)| sent::Endpoint::default().with_host(text(host)).with_port(*port));
+    // The broker requires all three lists of tasks to be present, or all to be null.
+    let owned = request.owned.as_ref();
+    // There is no instance ID, because brokers before 4.4 reject static members.
+    let message = StreamsGroupHeartbeatRequest::default()
+        .with_group_id(GroupId(text(group_id)))
+        .with_member_id(text(&request.member_id))
+        .with_member_epoch(request.member_epoch)
+        .with_endpoint_information_epoch(request.endpoint_epoch)
+        .with_rebalance_timeout_ms(request.rebalance_timeout_ms)
+        .with_topology(topology)
+        .with_active_tasks(owned.map(|lists| task_ids(&lists.active)))
+        .with_standby_tasks(owned.map(|lists| task_ids(&lists.standby)))
+        .with_warmup_tasks(owned.map(|lists| task_ids(&lists.warmup)))
+        .with_process_id(request.process_id.as_deref().map(text))
+        .with_user_endpoint(endpoint)
+        .with_client_tags(request.client_tags.as_deref().map(pairs))
+        .with_task_offsets(offsets.map(|all| task_offsets(all, |(_, offset, _)| Some(*offset))))
+        .with_task_end_offsets(offsets.map(|all| task_offsets(all, |(.., end)| *end)))
+        .with_shutdown_application(request.shutdown_application);
+    encode(&message, out, FRAME.version)
 }
 
-fn put_topology(out: &mut BytesMut, topology: &TopologyDescription) {
-    out.put_i8(PRESENT);
-    out.put_i32(TOPOLOGY_EPOCH);
-    put_array(out, &topology.subtopologies, put_subtopology);
-    put_tags(out);
-}
-
-fn put_subtopology(out: &mut BytesMut, part: &SubtopologyDescription) {
-    put_string(out, &part.id);
-    put_array(out, &part.source_topics, |out, name| put_string(out, name));
-    put_varint(out, 1); // source topic patterns: rejected by brokers
-    put_array(out, &part.state_changelog_topics, put_topic);
-    put_array(out, &part.repartition_sink_topics, |out, name| put_string(out, name));
-    put_array(out, &part.repartition_source_topics, put_topic);
-    put_array(out, &part.copartition_groups, put_copartition_group);
-    put_tags(out);
-}
-
-fn put_copartition_group(out: &mut BytesMut, group: &CopartitionGroup) {
-    put_array(out, &group.source_topics, |out, index| out.put_i16(*index));
-    put_varint(out, 1); // source topic patterns: an empty array
-    put_array(out, &group.repartition_source_topics, |out, index| out.put_i16(*index));
-    put_tags(out);
-}
-
-fn put_topic(out: &mut BytesMut, topic: &TopicInfo) {
-    put_string(out, &topic.name);
-    out.put_i32(topic.partitions);
-    out.put_i16(topic.replication_factor);
-    put_array(out, &topic.configs, put_pair);
-    put_tags(out);
-}
-
-fn put_pair(out: &mut BytesMut, (key, value): &(String, String)) {
-    put_string(out, key);
-    put_string(out, value);
-    put_tags(out);
-}
-
-/// Writes the active, standby and warm-up tasks. The broker requires all three lists to be present, or all to be null.
-fn put_task_lists(out: &mut BytesMut, lists: Option<&TaskLists>) {
-    let Some(lists) = lists else {
-        out.put_slice(&[0, 0, 0]);
-        return;
+fn task_offsets(all: &[TaskOffsets], offset: fn(&TaskOffsets) -> Option<i64>) -> Vec<sent::TaskOffset> {
+    let convert = |entry @ (task, ..): &TaskOffsets| {
+        let named = sent::TaskOffset::default().with_subtopology_id(task.subtopology.to_string().into());
+        Some(named.with_partition(task.partition).with_offset(offset(entry)?))
     };
-    for tasks in [&lists.active, &lists.standby, &lists.warmup] {
-        put_tasks(out, tasks);
-    }
+    all.iter().filter_map(convert).collect()
 }
 
-fn put_tasks(out: &mut BytesMut, tasks: &[TaskId]) {
-    let mut sorted: Vec<&TaskId> = tasks.iter().collect();
+/// There are no source topic patterns, because brokers reject them.
+fn subtopology(part: &SubtopologyDescription) -> sent::Subtopology {
+    let names = |topics: &[String]| topics.iter().map(|name| TopicName(text(name))).collect();
+    let copartitioned = |group: &CopartitionGroup| {
+        sent::CopartitionGroup::default()
+            .with_source_topics(group.source_topics.clone())
+            .with_repartition_source_topics(group.repartition_source_topics.clone())
+    };
+    sent::Subtopology::default()
+        .with_subtopology_id(text(&part.id))
+        .with_source_topics(names(&part.source_topics))
+        .with_state_changelog_topics(part.state_changelog_topics.iter().map(topic).collect())
+        .with_repartition_sink_topics(names(&part.repartition_sink_topics))
+        .with_repartition_source_topics(part.repartition_source_topics.iter().map(topic).collect())
+        .with_copartition_groups(part.copartition_groups.iter().map(copartitioned).collect())
+}
+
+fn topic(topic: &TopicInfo) -> sent::TopicInfo {
+    sent::TopicInfo::default()
+        .with_name(TopicName(text(&topic.name)))
+        .with_partitions(topic.partitions)
+        .with_replication_factor(topic.replication_factor)
+        .with_topic_configs(pairs(&topic.configs))
+}
+
+fn pairs(pairs: &[(String, String)]) -> Vec<sent::KeyValue> {
+    let pair = |(key, value): &(String, String)| sent::KeyValue::default().with_key(text(key)).with_value(text(value));
+    pairs.iter().map(pair).collect()
+}
+
+fn task_ids(tasks: &[TaskId]) -> Vec<sent::TaskIds> {
+    let mut sorted = tasks.to_vec();
     sorted.sort();
-    let parts: Vec<&[&TaskId]> = sorted.chunk_by(|a, b| a.subtopology == b.subtopology).collect();
-    put_array(out, &parts, |out, part| {
-        if let Some(first) = part.first() {
-            put_string(out, &first.subtopology.to_string());
-        }
-        put_array(out, part, |out, task| out.put_i32(task.partition));
-        put_tags(out);
-    });
+    let ids = |part: &[TaskId]| {
+        sent::TaskIds::default()
+            .with_subtopology_id(part[0].subtopology.to_string().into())
+            .with_partitions(part.iter().map(|task| task.partition).collect())
+    };
+    sorted
+        .chunk_by(|a, b| a.subtopology == b.subtopology)
+        .map(ids)
+        .collect()
 }
 
 /// A decoded response, including its error code.
@@ -157,79 +126,63 @@ pub(crate) struct Response {
     pub(crate) endpoints: Option<Vec<QueryEndpoint>>,
 }
 
-pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
-    let _throttle_ms = get_i32(from)?;
-    let error_code = get_i16(from)?;
-    let error_message = get_nullable_string(from)?;
-    let _member_id = get_string(from)?;
-    let member_epoch = get_i32(from)?;
-    let heartbeat_interval_ms = get_i32(from)?;
-    let _acceptable_lag = get_i32(from)?;
-    let task_offset_interval_ms = get_i32(from)?;
-    let status = get_nullable_array(from, get_status)?.unwrap_or_default();
-    let active = get_nullable_array(from, get_tasks)?;
-    let standby = get_nullable_array(from, get_tasks)?;
-    let warmup = get_nullable_array(from, get_tasks)?;
-    let endpoint_epoch = get_i32(from)?;
-    let endpoints = get_nullable_array(from, get_endpoint)?;
-    skip_tags(from)?;
-    let assigned = (active.is_some() || standby.is_some() || warmup.is_some()).then(|| TaskLists {
-        active: flatten_tasks(active),
-        standby: flatten_tasks(standby),
-        warmup: flatten_tasks(warmup),
+pub(crate) fn decode_response(from: &mut Bytes) -> Decoded<Response> {
+    let response = StreamsGroupHeartbeatResponse::decode(from, FRAME.version).map_err(|_| Malformed)?;
+    let lists = [response.active_tasks, response.standby_tasks, response.warmup_tasks];
+    let is_assigned = lists.iter().any(Option::is_some);
+    let [active, standby, warmup] = lists.map(|list| {
+        tasks(
+            list.iter()
+                .flatten()
+                .map(|ids| (&*ids.subtopology_id, &*ids.partitions)),
+        )
     });
-    let heartbeat = HeartbeatResponse {
-        member_epoch,
-        heartbeat_interval_ms,
-        status,
-        assigned,
-        endpoint_epoch,
+    let assigned = TaskLists {
+        active: active?,
+        standby: standby?,
+        warmup: warmup?,
     };
+    let status = response.status.iter().flatten();
     Ok(Response {
-        error_code,
-        error_message,
-        heartbeat,
-        task_offset_interval_ms,
-        endpoints,
+        error_code: response.error_code,
+        error_message: response.error_message.map(|message| message.to_string()),
+        heartbeat: HeartbeatResponse {
+            member_epoch: response.member_epoch,
+            heartbeat_interval_ms: response.heartbeat_interval_ms,
+            status: status
+                .map(|one| (one.status_code, one.status_detail.to_string()))
+                .collect(),
+            assigned: is_assigned.then_some(assigned),
+            endpoint_epoch: response.endpoint_information_epoch,
+        },
+        task_offset_interval_ms: response.task_offset_interval_ms,
+        endpoints: (response.partitions_by_user_endpoint).map(|all| all.iter().map(endpoint).collect()),
     })
 }
 
-fn get_status(from: &mut Bytes) -> Decoded<(i8, String)> {
-    let status = (get_i8(from)?, get_string(from)?);
-    skip_tags(from)?;
-    Ok(status)
-}
-
-pub(super) fn get_tasks(from: &mut Bytes) -> Decoded<Vec<TaskId>> {
-    let subtopology = get_string(from)?.parse().map_err(|_| Malformed)?;
-    let tasks = get_array(from, |from| Ok(TaskId::new(subtopology, get_i32(from)?)))?;
-    skip_tags(from)?;
+/// Flattens the partitions of each sub-topology, whose ID must be a number.
+pub(super) fn tasks<'a>(lists: impl Iterator<Item = (&'a str, &'a [i32])>) -> Decoded<Vec<TaskId>> {
+    let mut tasks = Vec::new();
+    for (subtopology, partitions) in lists {
+        let subtopology = subtopology.parse().map_err(|_| Malformed)?;
+        tasks.extend(partitions.iter().map(|partition| TaskId::new(subtopology, *partition)));
+    }
     Ok(tasks)
 }
 
-fn get_endpoint(from: &mut Bytes) -> Decoded<QueryEndpoint> {
-    let (host, port) = (get_string(from)?, get_u16(from)?);
-    skip_tags(from)?;
-    let (active, standby) = (
-        get_array(from, get_topic_partitions)?,
-        get_array(from, get_topic_partitions)?,
-    );
-    skip_tags(from)?;
-    Ok(QueryEndpoint {
-        host,
-        port,
-        active: active.concat(),
-        standby: standby.concat(),
-    })
-}
-
-fn get_topic_partitions(from: &mut Bytes) -> Decoded<Vec<TopicPartition>> {
-    let topic: Arc<str> = get_string(from)?.into();
-    let partitions = get_array(from, |from| Ok(TopicPartition::new(topic.clone(), get_i32(from)?)))?;
-    skip_tags(from)?;
-    Ok(partitions)
-}
-
-pub(super) fn flatten_tasks(lists: Option<Vec<Vec<TaskId>>>) -> Vec<TaskId> {
-    lists.unwrap_or_default().into_iter().flatten().collect()
+fn endpoint(endpoint: &received::EndpointToPartitions) -> QueryEndpoint {
+    let flatten = |topics: &[received::TopicPartition]| {
+        let mut partitions = Vec::new();
+        for topic in topics {
+            let name: Arc<str> = topic.topic.as_str().into();
+            partitions.extend(topic.partitions.iter().map(|n| TopicPartition::new(name.clone(), *n)));
+        }
+        partitions
+    };
+    QueryEndpoint {
+        host: endpoint.user_endpoint.host.to_string(),
+        port: endpoint.user_endpoint.port,
+        active: flatten(&endpoint.active_partitions),
+        standby: flatten(&endpoint.standby_partitions),
+    }
 }

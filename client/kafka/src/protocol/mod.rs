@@ -1,5 +1,4 @@
-//! Encodes and decodes group requests. Streams group messages are hand-written, because no crate has them; the others
-//! use `kafka-protocol`.
+//! Converts between the group requests of the client traits and the messages of `kafka-protocol`.
 pub(crate) mod classic;
 pub(crate) mod coordinator;
 #[cfg(test)]

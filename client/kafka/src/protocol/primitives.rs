@@ -1,4 +1,4 @@
-//! Kafka's flexible encoding: compact strings and arrays, tagged fields, nullable structs.
+//! Kafka's flexible encoding, for the hand-written parts of Produce and Fetch: compact strings and arrays, and tagged fields.
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// A decoding error.
@@ -26,11 +26,6 @@ pub(crate) fn put_nullable_string(out: &mut BytesMut, text: Option<&str>) {
     }
 }
 
-pub(crate) fn put_array<T>(out: &mut BytesMut, items: &[T], mut put: impl FnMut(&mut BytesMut, &T)) {
-    put_varint(out, items.len() as u32 + 1);
-    items.iter().for_each(|item| put(out, item));
-}
-
 /// Writes an empty tagged field section. No hand-encoded request needs a tagged field.
 pub(crate) fn put_tags(out: &mut BytesMut) {
     out.put_u8(0);
@@ -51,14 +46,8 @@ pub(crate) fn get_varint(from: &mut Bytes) -> Decoded<u32> {
 pub(crate) fn get_u8(from: &mut Bytes) -> Decoded<u8> {
     from.try_get_u8().map_err(|_| Malformed)
 }
-pub(crate) fn get_i8(from: &mut Bytes) -> Decoded<i8> {
-    from.try_get_i8().map_err(|_| Malformed)
-}
 pub(crate) fn get_i16(from: &mut Bytes) -> Decoded<i16> {
     from.try_get_i16().map_err(|_| Malformed)
-}
-pub(crate) fn get_u16(from: &mut Bytes) -> Decoded<u16> {
-    from.try_get_u16().map_err(|_| Malformed)
 }
 pub(crate) fn get_i32(from: &mut Bytes) -> Decoded<i32> {
     from.try_get_i32().map_err(|_| Malformed)
@@ -102,19 +91,6 @@ pub(crate) fn get_nullable_array<T>(
     (0..length).map(|_| get(from)).collect::<Decoded<_>>().map(Some)
 }
 
-/// Reads a nullable struct.
-pub(crate) fn get_nullable<T>(from: &mut Bytes, get: impl FnOnce(&mut Bytes) -> Decoded<T>) -> Decoded<Option<T>> {
-    if get_i8(from)? < 0 {
-        Ok(None)
-    } else {
-        get(from).map(Some)
-    }
-}
-
-pub(crate) fn get_array<T>(from: &mut Bytes, get: impl FnMut(&mut Bytes) -> Decoded<T>) -> Decoded<Vec<T>> {
-    get_nullable_array(from, get)?.ok_or(Malformed)
-}
-
 /// Skips tagged fields, which newer brokers may send.
 pub(crate) fn skip_tags(from: &mut Bytes) -> Decoded<()> {
     for _ in 0..get_varint(from)? {
@@ -144,7 +120,7 @@ mod tests {
     fn impossible_lengths_are_malformed() {
         assert_eq!(get_string(&mut Bytes::from_static(&[0x05, b'a'])), Err(Malformed));
         assert_eq!(
-            get_array(&mut Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]), get_u8),
+            get_nullable_array(&mut Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x0f]), get_u8),
             Err(Malformed)
         );
         assert_eq!(get_varint(&mut Bytes::from_static(&[0xff; 6])), Err(Malformed));

@@ -58,8 +58,7 @@ const DESCRIPTION: &str = "00000002 00 00000000 02 0000 00 0267 07537461626c65 0
 fn check_request(correlation: i32, client: &'static str, group: &str, request: &HeartbeatRequest, hex: &str) {
     let client = StrBytes::from_static_str(client);
     let encoded = encode_frame(FRAME, correlation, &client, |body| {
-        encode_request(group, request, None, body);
-        Ok(())
+        encode_request(group, request, None, body)
     });
     let encoded = encoded.expect("encodes");
     assert_eq!(encoded[..4], (encoded.len() as u32 - 4).to_be_bytes());
@@ -259,7 +258,7 @@ fn join_is_encoded_like_that_of_the_java_client() {
 fn tasks_are_grouped_by_subtopology_in_order() {
     let owned = TaskLists::of_active([TaskId::new(1, 0), TaskId::new(0, 1), TaskId::new(0, 0)]);
     let mut body = bytes::BytesMut::new();
-    encode_request("g", &request_with_tasks(owned), None, &mut body);
+    encode_request("g", &request_with_tasks(owned), None, &mut body).expect("encodes");
     let lists = from_hex("03 0230 03 00000000 00000001 00 0231 02 00000000 00 01 01");
     assert!(body.windows(lists.len()).any(|window| window == lists));
 }
@@ -267,10 +266,7 @@ fn tasks_are_grouped_by_subtopology_in_order() {
 #[test]
 fn describe_response_lists_the_tasks_of_each_member() {
     let client = StrBytes::from_static_str("probe-admin");
-    let encoded = encode_frame(describe::FRAME, 2, &client, |body| {
-        describe::encode_request("g", body);
-        Ok(())
-    });
+    let encoded = encode_frame(describe::FRAME, 2, &client, |body| describe::encode_request("g", body));
     assert_eq!(encoded.expect("encodes")[4..], from_hex(DESCRIBE));
 
     let groups = decode_with(describe::decode_response, 2, DESCRIPTION);
