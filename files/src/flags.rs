@@ -48,7 +48,7 @@ pub struct FileFlags {
     /// The columns of CSV without a header, such as card,,amount. An empty name skips its column.
     #[arg(long, value_name = "NAMES")]
     column_names: Option<String>,
-    /// Read CSV rows that are not UTF-8 as Windows-1252.
+    /// Read CSV as Windows-1252, unless it has a byte-order mark.
     #[arg(long)]
     windows_1252: bool,
 }

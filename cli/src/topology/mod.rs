@@ -41,36 +41,26 @@ pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exi
     Ok(if is_unsafe { Exit::StateLost } else { Exit::Done })
 }
 
-/// Decodes UTF-8, or the UTF-16 in which Windows PowerShell redirects output.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let (pairs, []) = bytes.as_chunks::<2>() else {
-        return None;
-    };
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .map(|c| c.ok())
-        .collect()
-}
-
 /// Reads a description, or a manifest with its description.
 fn read(path: &Path) -> Result<(Operators, Option<Manifest>)> {
     let usage_error = |what: String| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
     let bytes = fs::read(path).map_err(|error| usage_error(error.to_string()))?;
-    let text = decode(&bytes).ok_or_else(|| usage_error("the file is neither UTF-8 nor UTF-16".to_owned()))?;
-    // A byte order mark or log output may precede the manifest.
+    // A byte order mark selects the UTF-16 in which Windows PowerShell redirects output.
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if is_malformed {
+        let line = text.lines().take_while(|line| !line.contains('\u{fffd}')).count() + 1;
+        return Err(usage_error(format!(
+            "line {line} is not {}; save the file as UTF-8",
+            encoding.name()
+        )));
+    }
+    // Log output may precede the manifest.
     let is_manifest = |line: &&str| line.starts_with(r#"{"version":"#) && line.contains(r#""manifest":"#);
-    let line = text
-        .lines()
-        .map(|line| line.trim_start_matches('\u{feff}'))
-        .find(is_manifest);
+    let line = text.lines().find(is_manifest);
     let manifest = line.map(|line| Manifest::decode(line.as_bytes())).transpose();
     let manifest = manifest.map_err(|why| usage_error(format!("the manifest cannot be read: {why}")))?;
     let description = manifest.as_ref().and_then(|manifest| manifest.description.as_ref());
-    let operators = parse::operators(description.unwrap_or(&text)).map_err(|why| {
+    let operators = parse::operators(description.map_or(&*text, String::as_str)).map_err(|why| {
         usage_error(format!(
             "invalid topology description: {why}. Expected the output of `Topology::manifest()` or `Topology::describe()`"
         ))

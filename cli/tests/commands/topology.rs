@@ -234,6 +234,21 @@ fn log_prefixes_and_utf16_are_read() {
 }
 
 #[test]
+fn malformed_text_is_rejected_with_its_line() {
+    let text = describe(count_words);
+    for (old, expected) in [
+        (&b"a\n\xfc\n"[..], "line 2 is not UTF-8"),
+        (b"\xff\xfe\x00\xd8", "line 1 is not UTF-16LE"),
+    ] {
+        let failure = diff(old, &text).0.unwrap_err();
+        assert!(
+            failure.exit == Exit::Usage && failure.message.contains(expected),
+            "{failure}"
+        );
+    }
+}
+
+#[test]
 fn rolling_and_top_n_are_safe_to_add_but_lose_state_when_removed() {
     let version = |with_features: bool| {
         describe(|builder| {

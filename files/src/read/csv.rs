@@ -8,8 +8,9 @@ use std::{
     },
 };
 
+use encoding_rs::{UTF_8, WINDOWS_1252};
+
 use super::{
-    binding::same_name,
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
     notation::Notation,
@@ -27,7 +28,6 @@ pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
     bytes_read: Arc<AtomicU64>,
     quoting: Quoting,
-    is_windows_1252: bool,
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
@@ -38,7 +38,8 @@ pub(super) struct CsvSource {
 
 impl CsvSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
-        let mut text = Text::open(path)?;
+        let encoding = if settings.is_windows_1252 { WINDOWS_1252 } else { UTF_8 };
+        let mut text = Text::open_as(path, encoding)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
         if dialect.has_titles {
             let (path, header_line) = (path.display(), dialect.header_line);
@@ -59,7 +60,6 @@ impl CsvSource {
             header_may_be_data: dialect.header_may_be_data,
             names,
             max_width,
-            is_windows_1252: settings.is_windows_1252,
             records,
             quoting: settings.quoting,
             bytes_read: text.bytes_read,
@@ -90,20 +90,18 @@ fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Resu
     if records.spans_lines || settings.shape == Shape::Map {
         records.quotes.check_record()?;
     }
-    let is_guessed = records.decode_windows_1252() && !settings.is_windows_1252;
-    let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
-    let names: Vec<_> = (0..records.used_width()).map(name).collect();
-    // If the guess is wrong, an optional field would silently find no column.
-    let is_lost = |wanted: &&str| !wanted.is_ascii() && !names.iter().any(|name| same_name(name, wanted));
-    let is_renamed = |name: &str| settings.column_by_field.iter().any(|(field, _)| field == name);
-    let fields = settings.fields().iter().copied().filter(|field| !is_renamed(field));
-    match settings.named_columns().map(String::as_str).chain(fields).find(is_lost) {
-        Some(wanted) if is_guessed => Err(Problem::setting(
-            format!("there is no column `{wanted}`, and the header's encoding is not UTF-8"),
+    let name = |index| match str::from_utf8(records.field(index)) {
+        Ok(name) => Ok(name.trim().to_owned()),
+        Err(_) => Err(Problem::setting(
+            format!(
+                "the encoding of the header is not UTF-8, in line {}, column {}",
+                records.line,
+                index + 1
+            ),
             "save the file as UTF-8 or, if it is in Windows-1252, call `windows_1252`",
         )),
-        _ => Ok(names),
-    }
+    };
+    (0..records.used_width()).map(name).collect()
 }
 
 impl Source for CsvSource {
@@ -112,9 +110,6 @@ impl Source for CsvSource {
             // Malformed quoting may have merged rows or shifted columns. Otherwise it affects only its own field.
             if self.records.spans_lines || self.records.width() != self.max_width {
                 self.records.quotes.check_record()?;
-            }
-            if self.is_windows_1252 {
-                self.records.decode_windows_1252();
             }
             self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {

@@ -215,7 +215,6 @@ fn sample_rows(
     let mut read = || -> Result<(), Problem> {
         records.skip_lines(first_line.saturating_sub(1))?;
         while rows.len() < SAMPLE_ROWS && records.advance()? {
-            records.decode_windows_1252();
             let is_truncated = records.is_unterminated && sample.len() == SAMPLE_BYTES && !rows.is_empty();
             let text = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
             let fields: Vec<_> = (0..records.used_width()).map(text).collect();

@@ -63,7 +63,7 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 ///
 /// # Detected forms
 ///
-/// - Encoding: UTF-8 and UTF-16, with or without a byte-order mark, and gzip.
+/// - Encoding: UTF-8, UTF-16 with a byte-order mark, and gzip.
 /// - Lines: LF, CRLF and CR, line breaks in quotes, empty rows, and titles above the header.
 /// - Spaces: if each delimiter of the header is followed by a space, as in `card, amount`, the spaces after the
 ///   delimiters are skipped in all rows. Any other file keeps them as part of its fields.
@@ -288,7 +288,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Reads CSV rows that are not valid UTF-8 as Windows-1252, which covers Latin-1. By default they are bad rows.
+    /// Reads CSV without a byte-order mark as Windows-1252, which covers Latin-1. By default, a row that is not UTF-8 is
+    /// a bad row, and such a header is an error.
     pub fn windows_1252(mut self) -> Self {
         self.decoder.settings.is_windows_1252 = true;
         self

@@ -5,7 +5,7 @@ use csv_core::ReadRecordResult;
 
 use super::{
     quoting::{QuoteCheck, Quoting},
-    text::{too_long, too_wide, windows_1252},
+    text::{too_long, too_wide},
 };
 use crate::{MAX_COLUMNS, MAX_ROW_BYTES, problem::Problem};
 
@@ -181,20 +181,6 @@ impl<R: BufRead> Records<R> {
                 }
             }
         }
-    }
-
-    /// Converts the current record from Windows-1252, unless it is valid UTF-8. Returns whether it was converted.
-    pub(super) fn decode_windows_1252(&mut self) -> bool {
-        if (0..self.width).all(|index| str::from_utf8(self.field(index)).is_ok()) {
-            return false;
-        }
-        let (mut text, mut start) = (String::new(), 0);
-        for end in &mut self.ends[..self.width] {
-            text.extend(self.bytes[start..*end].iter().copied().map(windows_1252));
-            start = std::mem::replace(end, text.len());
-        }
-        self.bytes.splice(..text.len().min(self.bytes.len()), text.bytes());
-        true
     }
 
     pub(super) fn width(&self) -> usize {

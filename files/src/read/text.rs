@@ -1,4 +1,4 @@
-//! Opens a text file as a UTF-8 stream. Decompresses gzip, skips a byte-order mark and converts UTF-16 as needed.
+//! Opens a text file as a UTF-8 stream. Decompresses gzip, skips a byte-order mark and converts other encodings.
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, Cursor, Read},
@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use flate2::read::MultiGzDecoder;
 
 use crate::problem::Problem;
@@ -25,6 +26,11 @@ pub(crate) struct Text {
 
 impl Text {
     pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
+        Self::open_as(path, UTF_8)
+    }
+
+    /// Reads the file in the encoding that its byte-order mark names, or else in `unmarked`.
+    pub(super) fn open_as(path: &Path, unmarked: &'static Encoding) -> Result<Self, Problem> {
         let bytes_read = Arc::new(AtomicU64::new(0));
         let file = File::open(path).map_err(Problem::read_error)?;
         let mut bytes: Bytes = Box::new(CountingReader(file, bytes_read.clone()));
@@ -33,15 +39,12 @@ impl Text {
             bytes = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(bytes)));
             start = read_prefix(&mut bytes, 8)?;
         }
-        let (bom_length, utf16) = encoding(&start)?;
+        check_is_text(&start)?;
+        let (encoding, bom_length) = Encoding::for_bom(&start).unwrap_or((unmarked, 0));
         bytes = Box::new(Cursor::new(start.split_off(bom_length)).chain(bytes));
-        if let Some(unit) = utf16 {
-            bytes = Box::new(Utf16 {
-                bytes,
-                unit,
-                undecoded: Vec::new(),
-                decoded: Cursor::default(),
-            });
+        if encoding != UTF_8 {
+            let decoder = Some(encoding.new_decoder_without_bom_handling());
+            bytes = Box::new(Transcoder(BufReader::new(bytes), decoder));
         }
         let reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, bytes));
         Ok(Self { reader, bytes_read })
@@ -62,22 +65,18 @@ fn read_prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> 
     read.map(|_| prefix).map_err(Problem::read_error)
 }
 
-type DecodeCodeUnit = fn([u8; 2]) -> u16;
-
-/// Detects the encoding. Returns the length of the byte-order mark and, for UTF-16, a decoder for its byte order.
-fn encoding(start: &[u8]) -> Result<(usize, Option<DecodeCodeUnit>), Problem> {
+fn check_is_text(start: &[u8]) -> Result<(), Problem> {
     let unsupported_format = match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
         [b'P', b'K', 3, 4, ..] => "a ZIP archive or an Excel workbook",
         [0xd0, 0xcf, 0x11, 0xe0, ..] => "an Excel workbook",
         [b'P', b'A', b'R', b'1', 0x15, ..] => "Parquet",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "compressed with zstd",
-        [0xef, 0xbb, 0xbf, ..] => return Ok((3, None)),
-        [0xff, 0xfe, ..] => return Ok((2, Some(u16::from_le_bytes))),
-        [0xfe, 0xff, ..] => return Ok((2, Some(u16::from_be_bytes))),
-        [1..=0xff, 0, ..] => return Ok((0, Some(u16::from_le_bytes))),
-        [0, 1..=0xff, ..] => return Ok((0, Some(u16::from_be_bytes))),
-        _ => return Ok((0, None)),
+        [1..=0xff, 0, ..] | [0, 1..=0xff, ..] => {
+            let cause = "the file begins like UTF-16, but has no byte-order mark";
+            return Err(Problem::file(cause, "save the file as UTF-8"));
+        }
+        _ => return Ok(()),
     };
     Err(Problem::file(
         format!("expected UTF-8 or UTF-16 text, but the file is {unsupported_format}"),
@@ -95,58 +94,31 @@ impl Read for CountingReader {
     }
 }
 
-/// Converts UTF-16 to UTF-8.
-struct Utf16 {
-    bytes: Bytes,
-    unit: DecodeCodeUnit,
-    /// The first bytes of a character whose remaining bytes have not been read yet.
-    undecoded: Vec<u8>,
-    decoded: Cursor<Vec<u8>>,
-}
+/// Converts text to UTF-8. The decoder is `None` after the end of the input.
+struct Transcoder(BufReader<Bytes>, Option<Decoder>);
 
-impl Utf16 {
-    fn refill(&mut self) -> io::Result<()> {
-        let count = (&mut self.bytes)
-            .take(BUFFER_BYTES as u64)
-            .read_to_end(&mut self.undecoded)?;
-        let (pairs, _) = self.undecoded.as_chunks::<2>();
-        let mut units: Vec<u16> = pairs.iter().copied().map(self.unit).collect();
-        units.pop_if(|last| (0xd800..0xdc00).contains(&*last));
-        self.undecoded.drain(..units.len() * 2);
-        if count < BUFFER_BYTES && units.is_empty() && !self.undecoded.is_empty() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let mut text = Vec::new();
-        for character in char::decode_utf16(units) {
-            match character {
-                Ok(character) => text.extend(character.encode_utf8(&mut [0; 4]).as_bytes()),
+impl Read for Transcoder {
+    /// `buffer` must have room for a character and one more byte, as that of a `BufReader` has.
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(decoder) = &mut self.1 {
+            let (input, room) = (self.0.fill_buf()?, buffer.len() - 1);
+            let is_last = input.is_empty();
+            let (result, read, written) =
+                decoder.decode_to_utf8_without_replacement(input, &mut buffer[..room], is_last);
+            self.0.consume(read);
+            self.1.take_if(|_| is_last);
+            match result {
+                DecoderResult::Malformed(..) if is_last => return Err(io::ErrorKind::UnexpectedEof.into()),
                 // Emit 0xff, which is invalid in UTF-8. The row is then rejected with its line and column.
-                Err(_) => text.push(0xff),
+                DecoderResult::Malformed(..) => {
+                    buffer[written] = 0xff;
+                    return Ok(written + 1);
+                }
+                _ if written > 0 => return Ok(written),
+                _ => {}
             }
         }
-        self.decoded = Cursor::new(text);
-        Ok(())
-    }
-}
-
-impl Read for Utf16 {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.decoded.fill_buf()?.is_empty() {
-            self.refill()?;
-        }
-        self.decoded.read(buffer)
-    }
-}
-
-/// Decodes a byte of Windows-1252, which differs from the first 256 code points only in one range.
-pub(super) fn windows_1252(byte: u8) -> char {
-    const FROM_0X80: [char; 32] = [
-        '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}', '\u{90}', '‘',
-        '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
-    ];
-    match byte {
-        0x80..0xa0 => FROM_0X80[usize::from(byte - 0x80)],
-        _ => char::from(byte),
+        Ok(0)
     }
 }
 

@@ -1,16 +1,14 @@
 //! Temporary files that replace their target only when they are complete.
 use std::{
     collections::BTreeSet,
-    fs::{self, File},
-    io::{self, Write},
+    fs::File,
+    io::Write,
     path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Mutex, PoisonError},
 };
 
 use flate2::{Compression, write::GzEncoder};
+use tempfile::{Builder, TempPath};
 
 use crate::problem::Problem;
 
@@ -56,41 +54,31 @@ impl Drop for TargetClaim {
 }
 
 /// A hidden file next to the target, which is deleted unless it is committed.
-pub(super) struct TemporaryFile(pub(super) PathBuf);
+pub(super) struct TemporaryFile(pub(super) TempPath);
 
 impl TemporaryFile {
     pub(super) fn create(target: &Path) -> Result<(Self, File), Problem> {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        loop {
-            let name = format!(".millstream-{}-{}.tmp", std::process::id(), COUNT.fetch_add(1, Relaxed));
-            let path = target.with_file_name(name);
-            let file = match File::create_new(&path) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-                file => file.map_err(Problem::write_error)?,
-            };
-            let temporary = Self(path);
-            // Copy the permissions of the existing target, so that replacing a private file does not make it readable.
-            if let Ok(existing) = target.metadata() {
-                file.set_permissions(existing.permissions())
-                    .map_err(Problem::write_error)?;
-            }
-            return Ok((temporary, file));
+        // `make_in` gives the file the usual permissions, whereas `tempfile_in` would make it private.
+        let created = (Builder::new().prefix(".millstream-").suffix(".tmp"))
+            .make_in(target.parent().unwrap_or(target), |path| File::create_new(path));
+        let (file, path) = created.map_err(Problem::write_error)?.into_parts();
+        // Copy the permissions of the existing target, so that replacing a private file does not make it readable.
+        if let Ok(existing) = target.metadata() {
+            file.set_permissions(existing.permissions())
+                .map_err(Problem::write_error)?;
         }
+        Ok((Self(path), file))
     }
 
     pub(super) fn commit(self, target: &Path) -> Result<(), Problem> {
-        fs::rename(&self.0, target).map_err(Problem::write_error)?;
+        self.0
+            .persist(target)
+            .map_err(|failed| Problem::write_error(failed.error))?;
         // Sync the directory to make the rename durable. Errors are ignored, as not every file system supports this.
         if let Some(directory) = target.parent().and_then(|directory| File::open(directory).ok()) {
             let _ = directory.sync_all();
         }
         Ok(())
-    }
-}
-
-impl Drop for TemporaryFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
     }
 }
 

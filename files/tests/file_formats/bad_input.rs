@@ -152,7 +152,10 @@ fn truncated_files_are_errors() {
         &["line 2", "truncated"],
     );
     assert_fails(
-        folder.payments("p.csv", &utf16(csv, u16::to_le_bytes)[..csv.len() * 2 - 1]),
+        folder.payments(
+            "p.csv",
+            &utf16(&format!("\u{feff}{csv}"), u16::to_le_bytes)[..csv.len() * 2 + 1],
+        ),
         &["truncated"],
     );
     assert_fails(

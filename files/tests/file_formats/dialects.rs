@@ -52,7 +52,6 @@ fn every_dialect_gives_the_rows_of_the_clean_file() {
     let binary = [
         utf16(&with_bom, u16::to_le_bytes),
         utf16(&with_bom, u16::to_be_bytes),
-        utf16(CLEAN, u16::to_le_bytes),
         gzip(CLEAN),
         gzip(utf16(&with_bom, u16::to_le_bytes)),
         [gzip(&CLEAN[..30]), gzip(&CLEAN[30..])].concat(),
@@ -89,9 +88,38 @@ fn json_lines_are_converted_like_csv() {
 #[test]
 fn utf16_characters_may_cross_a_buffer() {
     let note = "😀a".repeat(40_000);
-    let text = format!("card_id,at,amount,note\n1,0,1,{note}\n");
+    let text = format!("\u{feff}card_id,at,amount,note\n1,0,1,{note}\n");
     let found = values(Folder::new().payments("p.csv", utf16(&text, u16::to_le_bytes)));
     assert!(found[0].note == Some(note));
+}
+
+#[test]
+fn utf16_without_a_byte_order_mark_is_rejected() {
+    for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let folder = Folder::new();
+        assert_fails(
+            folder.payments("p.csv", utf16(CLEAN, bytes)),
+            &["p.csv", "byte-order mark", "as UTF-8"],
+        );
+    }
+}
+
+#[test]
+fn an_unpaired_surrogate_is_a_bad_row_but_a_replacement_character_is_text() {
+    let (folder, text) = (
+        Folder::new(),
+        "\u{feff}card_id,at,amount,note\n1,0,1,a\n2,0,1,\u{fffd}\n",
+    );
+    let mut bytes = utf16(text, u16::to_be_bytes);
+    assert_eq!(
+        values(folder.payments("p.csv", &bytes))[1].note.as_deref(),
+        Some("\u{fffd}")
+    );
+    let at = bytes.len() - 4;
+    bytes[at] = 0xd8;
+    let outcome = read(folder.payments("p.csv", &bytes));
+    assert_eq!((outcome.rows.len(), outcome.bad.len()), (1, 1));
+    crate::support::assert_contains(&outcome.bad[0], &["p.csv", "line 3", "note", "as UTF-8"]);
 }
 
 #[test]

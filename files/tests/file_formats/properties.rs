@@ -81,7 +81,7 @@ proptest! {
         let content = match encoding {
             0 => format!("\u{feff}{text}").into_bytes(),
             1 => utf16(&format!("\u{feff}{text}"), u16::to_le_bytes),
-            2 => utf16(&text, u16::to_be_bytes),
+            2 => utf16(&format!("\u{feff}{text}"), u16::to_be_bytes),
             3 => gzip(&text),
             _ => text.clone().into_bytes(),
         };

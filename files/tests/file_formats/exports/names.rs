@@ -38,6 +38,8 @@ fn a_windows_1252_header_does_not_empty_a_column() {
     folder.put("p.csv", b"card;at;Geb\xfchr\na;04.03.2025;1,50\n");
     let fees = read(folder.open::<Booking>("p.csv"), |row| row.value.as_ref().unwrap().fee);
     right_or_refused(fees, &[Some(1.5)], &["utf-8", "encoding"]);
+    let input = folder.open::<Booking>("p.csv").windows_1252();
+    assert_eq!(read(input, |row| row.value.as_ref().unwrap().fee).unwrap(), [Some(1.5)]);
 }
 
 #[test]
@@ -118,16 +120,20 @@ fn windows_1252_values_need_the_option() {
     assert!(read(folder.open("p.csv"), line).unwrap_err().contains("`windows_1252`"));
     assert_eq!(
         read(folder.open("p.csv").windows_1252(), line).unwrap(),
-        ["é 1 €Ÿ", "é 2 -"]
+        ["é 1 €Ÿ", "Ã© 2 -"]
     );
+    folder.put("p.csv", "\u{feff}card,at,note,amount\né,0,,2\n");
+    assert_eq!(read(folder.open("p.csv").windows_1252(), line).unwrap(), ["é 2 -"]);
 }
 
 #[test]
 fn a_header_in_another_encoding_is_named() {
     let folder = Folder::new();
     folder.put("p.csv", b"card,at,amount,\xe8\xec\xff\na,0,1,x\n");
-    assert_fails(folder.open::<Payment>("p.csv").column("note", "имя"), &["encoding"]);
-    assert_eq!(read(folder.open("p.csv"), line).unwrap(), ["a 1 -"]);
+    assert_fails(
+        folder.open::<Payment>("p.csv"),
+        &["p.csv", "encoding", "line 1, column 4", "`windows_1252`"],
+    );
 }
 
 #[test]
@@ -139,6 +145,6 @@ fn a_renamed_field_need_not_be_in_a_windows_1252_header() {
     }
     let folder = Folder::new();
     folder.put("p.csv", b"card,at,fee,Stra\xdfe\na,0,7,x\n");
-    let input = folder.open::<Charge>("p.csv").column("gebühr", "fee");
+    let input = folder.open::<Charge>("p.csv").windows_1252().column("gebühr", "fee");
     assert_eq!(read(input, |row| row.value.as_ref().unwrap().fee).unwrap(), [7]);
 }
