@@ -13,8 +13,8 @@ use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, s
 use millstream::{
     KafkaStreams,
     cluster::{
-        Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Isolation, Result as ClusterResult, StartOffset,
-        TopicPartition, memory::MemoryCluster,
+        Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Isolation, Result as ClusterResult, TopicPartition,
+        memory::MemoryCluster,
     },
     dsl::prelude::*,
     internal::cluster::{

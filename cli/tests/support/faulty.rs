@@ -8,10 +8,7 @@ use std::{
 };
 
 use millstream::{
-    cluster::{
-        Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, GroupDescription, GroupMembers, Isolation,
-        OffsetToCommit, Result, TopicInfo, TopicPartition, memory::MemoryCluster,
-    },
+    cluster::{Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, OffsetToCommit, Result, memory::MemoryCluster},
     internal::cluster::{
         ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker,
         codes::UNSTABLE_OFFSET_COMMIT,

@@ -48,7 +48,25 @@ use super::{
     },
     topics::Completeness,
 };
-use crate::{clock::millis, cluster::{Admin, Cluster, internal::{GroupClient, NoopWaker}}, config::StreamsConfig, dsl::{internal::{calls::{CallRuntime, Spawn}, changes::manifest_of, manifest::Exposure}, topology::Topology}, error::{Error, ErrorKind, Result}, metrics::counters::Metrics, state::StateEngine};
+use crate::{
+    clock::millis,
+    cluster::{
+        Admin, Cluster,
+        internal::{GroupClient, NoopWaker},
+    },
+    config::StreamsConfig,
+    dsl::{
+        internal::{
+            calls::{CallRuntime, Spawn},
+            changes::manifest_of,
+            manifest::Exposure,
+        },
+        topology::Topology,
+    },
+    error::{Error, ErrorKind, Result},
+    metrics::counters::Metrics,
+    state::StateEngine,
+};
 
 /// How long another version is given to join the group after it has recorded its manifest.
 const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);

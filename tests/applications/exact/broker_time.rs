@@ -6,7 +6,7 @@ use std::{
 };
 
 use millstream::{
-    cluster::{Admin, Cluster, GroupAdmin, Isolation, Result, TopicInfo, TopicPartition, memory::RequestKind},
+    cluster::{Admin, Cluster, GroupAdmin, Result, memory::RequestKind},
     internal::cluster::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
     prelude::*,
 };

@@ -6,10 +6,8 @@ use std::{
 };
 
 use millstream::{
-    cluster::{Admin, GroupAdmin, Result, StartOffset, TopicId, TopicInfo},
-    internal::cluster::{
-        ClassicMember, Consumer, ConsumerConfig, Fetched, GroupClient, Producer, ProducerConfig, Waker,
-    },
+    cluster::{Admin, GroupAdmin, Result, TopicId},
+    internal::cluster::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
 };
 
 use super::{

@@ -3,9 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use millstream::{
-    cluster::{
-        self, Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Isolation, TopicId, TopicInfo, TopicPartition,
-    },
+    cluster::{self, Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, TopicInfo},
     internal::cluster::{
         Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Throttling, Waker, classic::ClassicMember,
     },

@@ -7,7 +7,10 @@ use kafka_protocol::{
     },
     protocol::Decodable,
 };
-use millstream_cluster::{internal::{MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription}, Result, TopicInfo};
+use millstream_cluster::{
+    Result, TopicInfo,
+    internal::{MemberDescription, SubtopologyDescription, TaskLists, TopologyDescription},
+};
 
 use super::{
     heartbeat::tasks,

@@ -9,7 +9,10 @@ use kafka_protocol::{
     },
     protocol::Decodable,
 };
-use millstream_cluster::{internal::{CopartitionGroup, HeartbeatRequest, HeartbeatResponse, SubtopologyDescription, TaskLists}, QueryEndpoint, Result, TaskId, TopicInfo, TopicPartition};
+use millstream_cluster::{
+    QueryEndpoint, Result, TaskId, TopicInfo, TopicPartition,
+    internal::{CopartitionGroup, HeartbeatRequest, HeartbeatResponse, SubtopologyDescription, TaskLists},
+};
 
 use super::{
     primitives::{Decoded, Malformed},

@@ -5,7 +5,7 @@ use std::{
 };
 
 use millstream::{
-    cluster::{Admin, Cluster, Isolation, TopicInfo, TopicPartition, rdkafka::KafkaCluster},
+    cluster::{Admin, Cluster, Isolation, TopicInfo, TopicPartition, kafka::KafkaCluster},
     internal::cluster::{Consumer, ConsumerConfig, Fetched, Producer, ProducerConfig},
 };
 use millstream_integration_tests::kafka::KafkaServer;

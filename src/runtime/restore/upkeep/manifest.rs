@@ -5,7 +5,22 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use crate::{cluster::Admin, dsl::internal::{changes::manifest_of, manifest::{Manifest, compare}, repeats}, error::{Error, ErrorKind}, runtime::{io::{manifests::{ManifestReader, ManifestWriter}, retry::{BACKOFF, Failure, POLL}}, shared::{blueprint::Blueprint, preparations::non_rolling_change}}};
+use crate::{
+    cluster::Admin,
+    dsl::internal::{
+        changes::manifest_of,
+        manifest::{Manifest, compare},
+        repeats,
+    },
+    error::{Error, ErrorKind},
+    runtime::{
+        io::{
+            manifests::{ManifestReader, ManifestWriter},
+            retry::{BACKOFF, Failure, POLL},
+        },
+        shared::{blueprint::Blueprint, preparations::non_rolling_change},
+    },
+};
 
 pub(super) struct ManifestCheck {
     blueprint: Arc<Blueprint>,
