@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    Topology, TopologyWriter,
+    TopologyPlan, TopologyWriter,
     node::{NodeKind, with_upstream},
 };
 use crate::engine::{NodeFactory, SourceFactory};
@@ -57,11 +57,11 @@ pub(super) fn select(writer: &mut TopologyWriter) -> Vec<usize> {
     selected
 }
 
-impl Topology {
+impl TopologyPlan<'_> {
     /// Returns the full names of the topics that feed only counts.
-    pub(super) fn counted_topics(&self, application_id: &str) -> BTreeSet<String> {
-        let sources = self.inner.counted_sources.iter();
-        let topics = sources.flat_map(|n| self.inner.nodes[*n].source_topics());
+    pub(super) fn counted_topics(self, application_id: &str) -> BTreeSet<String> {
+        let sources = self.0.inner.counted_sources.iter();
+        let topics = sources.flat_map(|n| self.0.inner.nodes[*n].source_topics());
         topics.map(|topic| topic.full_name(application_id)).collect()
     }
 }

@@ -183,6 +183,10 @@ impl std::fmt::Display for Topology {
 }
 
 impl Topology {
+    #[doc(hidden)]
+    pub fn plan(&self) -> TopologyPlan<'_> {
+        TopologyPlan(self)
+    }
     /// Returns the sub-topologies in ID order, excluding global tables. Each has one task per partition.
     ///
     /// ```

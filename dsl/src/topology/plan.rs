@@ -7,13 +7,6 @@ use super::{Assemble, TopicRef, Topology, group, java_hash, operator::State};
 #[derive(Clone, Copy, Debug)]
 pub struct TopologyPlan<'a>(pub(super) &'a Topology);
 
-impl Topology {
-    #[doc(hidden)]
-    pub fn plan(&self) -> TopologyPlan<'_> {
-        TopologyPlan(self)
-    }
-}
-
 impl<'a> TopologyPlan<'a> {
     /// Returns the co-partition groups whose topics are all in `sources`, as Kafka Streams sends them to the brokers:
     /// by full name, in hash set order, and including groups of one topic.

@@ -12,7 +12,7 @@ use super::{
 pub(super) fn read(path: &Path) -> Result<Source, String> {
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
     let location = path.display();
-    let text = text::read(path, !is_toml).map_err(|what| format!("{location} {what}"))?;
+    let text = text::read(path).map_err(|what| format!("{location} {what}"))?;
     let found = if is_toml {
         read_toml(&text)
     } else {

@@ -72,7 +72,7 @@ impl StreamsConfig {
     /// `${NAME:-default}` in a value are replaced from the environment, and `$${` is a literal `${`.
     ///
     /// A reference to an unset variable without a default is an error. A `${` without a name and a closing brace is
-    /// literal. The file may be UTF-8, or UTF-16 with a byte order mark. Properties may also be Latin-1.
+    /// literal. The file may be UTF-8, or UTF-16 with a byte order mark.
     ///
     /// # Errors
     /// One `Configuration` error lists every problem: an unreadable file, an invalid value, a misspelled name, or an

@@ -121,7 +121,6 @@ const JAVA: &str = "# Shop\n\
 #[test]
 fn java_properties_file_matches_the_builder_in_every_encoding() {
     let marked = |mark: &[u8], bytes: Vec<u8>| [mark, &bytes].concat();
-    let latin1: Vec<u8> = JAVA.chars().map(|c| u8::try_from(c).unwrap()).collect();
     let little = JAVA.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let big = JAVA.encode_utf16().flat_map(u16::to_be_bytes).collect();
     for (encoding, content) in [
@@ -129,7 +128,6 @@ fn java_properties_file_matches_the_builder_in_every_encoding() {
         ("UTF-8 with a mark", marked(&[0xef, 0xbb, 0xbf], JAVA.into())),
         ("UTF-16, little end first", marked(&[0xff, 0xfe], little)),
         ("UTF-16, big end first", marked(&[0xfe, 0xff], big)),
-        ("Latin-1", latin1),
         ("ends of Windows", JAVA.replace('\n', "\r\n").into_bytes()),
         ("ends of old", JAVA.replace('\n', "\r").into_bytes()),
         ("escapes", JAVA.replace('\u{fc}', "\\u00fc").into_bytes()),

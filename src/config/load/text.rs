@@ -1,12 +1,11 @@
-//! Reads a text file in any of the encodings that editors commonly use.
+//! Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
 use std::{fs::File, io::Read, path::Path};
 
 /// The size limit of a configuration file.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Returns the text of a file with `\n` line endings. If `latin1` is true, a file that is not valid UTF-8 is decoded as
-/// Latin-1. The caller must put the file name in front of an error message.
-pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
+/// Returns the text of a file with `\n` line endings. The caller must put the file name in front of an error message.
+pub(super) fn read(path: &Path) -> Result<String, String> {
     let read_error = |error| format!("cannot be read: {error}");
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(read_error)?;
@@ -14,39 +13,19 @@ pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
     if bytes.len() as u64 > MAX_BYTES {
         return Err("is larger than 1 MiB, the limit for a configuration file".into());
     }
-    decoded(bytes, latin1)
+    decoded(&bytes)
 }
 
-fn decoded(bytes: Vec<u8>, latin1: bool) -> Result<String, String> {
-    let text = match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| invalid_utf8_error(rest))?,
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => match String::from_utf8(bytes) {
-            Ok(text) => text,
-            Err(error) if latin1 => error.as_bytes().iter().copied().map(char::from).collect(),
-            Err(error) => return Err(invalid_utf8_error(error.as_bytes())),
-        },
-    };
+fn decoded(bytes: &[u8]) -> Result<String, String> {
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed {
+        let line = text.lines().take_while(|line| !line.contains('\u{fffd}')).count() + 1;
+        return Err(format!("is not {} in line {line}: save it as UTF-8", encoding.name()));
+    }
     if text.contains('\0') {
         return Err("has null characters in it: save it as UTF-8".into());
     }
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    match String::from_utf16(&units) {
-        Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err("begins like UTF-16 and is not: save it as UTF-8".into()),
-    }
-}
-
-fn invalid_utf8_error(bytes: &[u8]) -> String {
-    let valid_length = bytes.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len());
-    let line = bytes.iter().take(valid_length).filter(|byte| **byte == b'\n').count() + 1;
-    format!("is not UTF-8 in line {line}: save it as UTF-8")
 }
 
 #[cfg(test)]
@@ -58,14 +37,13 @@ mod tests {
         let text = "a=\u{fc}\r\nb\rc";
         let units = || text.encode_utf16();
         let with = |mark: &[u8], rest: Vec<u8>| [mark, &rest].concat();
-        for (bytes, latin1) in [
-            (text.as_bytes().to_vec(), false),
-            (with(&[0xef, 0xbb, 0xbf], text.into()), false),
-            (with(&[0xff, 0xfe], units().flat_map(u16::to_le_bytes).collect()), false),
-            (with(&[0xfe, 0xff], units().flat_map(u16::to_be_bytes).collect()), false),
-            (b"a=\xfc\r\nb\rc".to_vec(), true),
+        for bytes in [
+            text.as_bytes().to_vec(),
+            with(&[0xef, 0xbb, 0xbf], text.into()),
+            with(&[0xff, 0xfe], units().flat_map(u16::to_le_bytes).collect()),
+            with(&[0xfe, 0xff], units().flat_map(u16::to_be_bytes).collect()),
         ] {
-            assert_eq!(decoded(bytes, latin1).as_deref(), Ok("a=\u{fc}\nb\nc"));
+            assert_eq!(decoded(&bytes).as_deref(), Ok("a=\u{fc}\nb\nc"));
         }
     }
 
@@ -74,11 +52,11 @@ mod tests {
         for (bytes, part) in [
             (&b"a=1\n\xfc"[..], "not UTF-8 in line 2"),
             (b"\xef\xbb\xbf\xfc", "not UTF-8 in line 1"),
-            (b"\xff\xfea", "begins like UTF-16"),
-            (b"\xff\xfe\x00\xd8", "begins like UTF-16"),
+            (b"\xff\xfea", "not UTF-16LE in line 1"),
+            (b"\xff\xfe\x00\xd8", "not UTF-16LE in line 1"),
             (b"a\0=\0", "null characters"),
         ] {
-            let message = decoded(bytes.to_vec(), false).unwrap_err();
+            let message = decoded(bytes).unwrap_err();
             assert!(message.contains(part), "{message}");
         }
     }
@@ -86,11 +64,11 @@ mod tests {
     #[test]
     fn large_file_and_directory_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(read(folder.path(), true).unwrap_err().contains("cannot be read"));
+        assert!(read(folder.path()).unwrap_err().contains("cannot be read"));
         let file = folder.path().join("large");
         std::fs::write(&file, vec![b'#'; 1 << 20]).unwrap();
-        assert!(read(&file, true).is_ok());
+        assert!(read(&file).is_ok());
         std::fs::write(&file, vec![b'#'; (1 << 20) + 1]).unwrap();
-        assert!(read(&file, true).unwrap_err().contains("larger than 1 MiB"));
+        assert!(read(&file).unwrap_err().contains("larger than 1 MiB"));
     }
 }

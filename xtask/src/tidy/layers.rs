@@ -122,7 +122,8 @@ fn exporter<'a>(exports: &'a str, name: &str) -> Option<&'a str> {
 /// Returns the modules that follow `prefix`, alone or in braces, with their positions.
 fn used_modules<'a>(code: &'a str, prefix: &str) -> Vec<(usize, &'a str)> {
     let mut used = Vec::new();
-    for (found, _) in code.match_indices(prefix) {
+    // `$crate` is in a macro, which other crates expand.
+    for (found, _) in code.match_indices(prefix).filter(|(at, _)| !code[..*at].ends_with('$')) {
         let start = found + prefix.len();
         let rest = code.get(start..).unwrap_or_default();
         if !rest.starts_with('{') {

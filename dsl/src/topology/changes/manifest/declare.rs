@@ -21,7 +21,7 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
     let (data, mut manifest) = (&*topology.inner, Manifest::default());
     let topics = data.analysis.repartition_topics().values();
     manifest.repartition_topics = topics.map(|topic| topic.full_name(application_id)).collect();
-    manifest.topics_without_values = topology.counted_topics(application_id);
+    manifest.topics_without_values = topology.plan().counted_topics(application_id);
     for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
         if let Some(owner) = store_owner(&data.nodes, &store.spec.name)
             && let Some(subtopology) = data.subtopology_of(owner)
