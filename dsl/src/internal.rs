@@ -24,6 +24,7 @@ pub use crate::{
         versioned_tables::CompleteUntil,
     },
     operators::{asynchronous::held_row, requests::headers as request_headers},
+    ordered::IntoOrdered,
     serde::{
         assurance::Assurance,
         erased::{AnyTypeSerde, TopicSerdes},

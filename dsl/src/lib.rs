@@ -14,6 +14,7 @@ pub mod grouped;
 pub mod internal;
 pub mod operators;
 pub mod options;
+mod ordered;
 pub mod processor;
 pub mod serde;
 pub mod store;

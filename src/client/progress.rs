@@ -16,7 +16,7 @@ use crate::{
         Admin, Cluster, Isolation, OffsetToCommit, TopicPartition,
         internal::{GroupClient, GroupRequest, GroupResponse},
     },
-    dsl::{prelude::OffsetReset, topology::Topology},
+    dsl::{internal::IntoOrdered, prelude::OffsetReset, topology::Topology},
     error::Result,
     runtime::{
         io::wake::{Park, ThreadWaker},
@@ -101,15 +101,15 @@ impl Progress {
         let timed_inputs =
             timed_inputs.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
         Ok(Self {
-            timed_inputs: timed_inputs.collect(),
+            timed_inputs: timed_inputs.into_map(),
             inherited: resets
                 .into_keys()
                 .filter(|topic| topology.plan().inherited_since(topic).is_some())
-                .collect(),
+                .into_set(),
             cluster,
             application_id: application_id.to_owned(),
             topics,
-            repartition_topics: repartition_topics(topology, application_id).collect(),
+            repartition_topics: repartition_topics(topology, application_id).into_set(),
             is_ordered: topology.event_time().ordering_slack().is_some(),
             patterns,
             outputs,
@@ -199,11 +199,10 @@ impl Progress {
         let (own, others): (Vec<_>, Vec<_>) = partitions
             .into_iter()
             .partition(|p| self.repartition_topics.contains(&*p.topic));
-        let marks = BTreeMap::from_iter(
-            offsets
-                .iter()
-                .map(|o| (&o.partition, VersionMarks::of_offset(&o.metadata))),
-        );
+        let marks = offsets
+            .iter()
+            .map(|o| (&o.partition, VersionMarks::of_offset(&o.metadata)))
+            .into_map();
         let mut uncommitted = Vec::new();
         for (partitions, isolation) in [(own, Isolation::ReadUncommitted), (others, Isolation::ReadCommitted)] {
             let bounds = clients.admin.offsets(&partitions, isolation, TIMEOUT)?;
@@ -361,7 +360,7 @@ impl Clients {
                 false => (o.partition, processed_below(o.offset, &o.metadata)),
             }
         };
-        Ok(offsets.into_iter().map(position).collect())
+        Ok(offsets.into_iter().map(position).into_map())
     }
 
     fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Vec<OffsetToCommit>> {

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{StreamsConfig, reserved};
-use crate::error::{Error, ErrorKind, Result};
+use crate::{
+    dsl::internal::IntoOrdered,
+    error::{Error, ErrorKind, Result},
+};
 
 /// A requirement on a setting. `must` is the text of the error, and `holds` returns whether the requirement is met.
 struct Rule {
@@ -222,7 +225,7 @@ const RULES: &[Rule] = &[
         setting: "client_tag",
         must: "must have a key, and each key once",
         holds: |c| {
-            let keys: std::collections::BTreeSet<_> = c.client_tags.iter().map(|(k, _)| k).collect();
+            let keys: std::collections::BTreeSet<_> = c.client_tags.iter().map(|(k, _)| k).into_set();
             keys.len() == c.client_tags.len() && !keys.iter().any(|k| k.is_empty())
         },
     },

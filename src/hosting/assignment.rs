@@ -8,7 +8,10 @@
 //! settled, and each has then completed another heartbeat without a change. A single member only has to settle.
 use std::collections::BTreeMap;
 
-use crate::cluster::{TaskId, internal::TaskLists};
+use crate::{
+    cluster::{TaskId, internal::TaskLists},
+    dsl::internal::IntoOrdered,
+};
 
 /// Counts the heartbeats of one member.
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,7 +77,7 @@ impl Assignment {
         let unchanged = |m: &MemberStatus<'_>| self.members.get(&m.member) == Some(m.tasks);
         if members.len() != self.members.len() || !members.iter().all(unchanged) {
             self.several_members |= members.len().max(self.members.len()) > 1;
-            self.members = members.iter().map(|m| (m.member, m.tasks.clone())).collect();
+            self.members = members.iter().map(|m| (m.member, m.tasks.clone())).into_map();
             self.phase = Phase::Changing;
         }
         let pending = |(m, sent): (&MemberStatus<'_>, &u64)| m.heartbeats.succeeded <= *sent;

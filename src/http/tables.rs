@@ -1,6 +1,5 @@
 //! Interactive queries as JSON: `/tables`, `/tables/NAME` and `/tables/NAME/KEY`.
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -18,7 +17,7 @@ use super::{
     service::Shared,
 };
 use crate::{
-    dsl::{serde::RowText, store::QueryKey},
+    dsl::{internal::IntoOrdered, serde::RowText, store::QueryKey},
     queries::{
         Freshness,
         lookup::{FoundRow, KeyQuery},
@@ -103,7 +102,7 @@ pub(super) async fn scan_or_lookup(
 /// Rejects a parameter such as `keys` or `key[]` that asks for more than `keys`, because the response would have the wrong
 /// rows. Other unknown parameters are allowed, because clients and proxies add their own.
 fn check_no_other_keys(parameters: &[(String, String)], keys: &[String]) -> Result<(), ErrorResponse> {
-    let keys = BTreeSet::from_iter(keys);
+    let keys = keys.into_set();
     for (name, value) in parameters {
         if matches!(name.split('[').next(), Some("key" | "keys")) && !keys.contains(&value) {
             let what = format!("this path does not read the parameter `{name}`: use /tables/NAME?key=A&key=B");

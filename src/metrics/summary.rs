@@ -1,9 +1,9 @@
 //! Logs a summary of the metrics after each rebalance and periodically, for deployments without a metrics system.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use super::MetricsReport;
-use crate::{clock::Now, metrics::counters::Metrics};
+use crate::{clock::Now, dsl::internal::IntoOrdered, metrics::counters::Metrics};
 
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(120);
 /// How long an instance must be `Running` before its assignment is logged, because tasks arrive in several steps.
@@ -67,7 +67,7 @@ fn log_assignment(report: &MetricsReport) {
     let standbys = report.stores.iter().filter(|store| store.is_copy);
     tracing::info!(
         tasks = report.tasks.len(),
-        standby_tasks = standbys.map(|store| &store.task).collect::<BTreeSet<_>>().len(),
+        standby_tasks = standbys.map(|store| &store.task).into_set().len(),
         threads = report.threads.len(),
         records_restored = report.counters.records_restored,
         "all assigned tasks are running"

@@ -17,7 +17,7 @@ use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition, internal::Consumer},
     config::StreamsConfig,
-    dsl::engine::DroppedRecords,
+    dsl::{engine::DroppedRecords, internal::IntoOrdered},
     task::{
         InputProgress, Task,
         waits::{ThreadSample, Wait, WaitTracker},
@@ -224,7 +224,7 @@ impl MetricsRecorder {
                 self.wait_trackers.entry(task.id()).or_default().sample(task, thread),
             )
         };
-        let mut waits: BTreeMap<_, _> = tasks.map(sample).collect();
+        let mut waits: BTreeMap<_, _> = tasks.map(sample).into_map();
         self.wait_trackers.retain(|id, _| waits.contains_key(id));
         for (id, task) in &mut lock(&self.cell).tasks {
             task.waits = waits.remove(id).unwrap_or_default();

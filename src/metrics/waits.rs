@@ -10,7 +10,10 @@ use super::counters::Metrics;
 use crate::{
     cluster::TaskId,
     config::StreamsConfig,
-    dsl::{internal::Held, topology::Topology},
+    dsl::{
+        internal::{Held, IntoOrdered},
+        topology::Topology,
+    },
     task::{
         task_name,
         waits::{Cause, Unchanged, Wait},
@@ -36,9 +39,9 @@ pub(crate) fn explain(mut waits: Vec<(TaskId, Wait)>, config: &StreamsConfig, to
     waits.sort_by_key(|(_, wait)| wait.cause);
     let explain_cause = |waits: &[(TaskId, Wait)]| {
         let cause = waits[0].1.cause;
-        let tasks: BTreeSet<_> = waits.iter().map(|(task, _)| task_name(*task)).collect();
+        let tasks: BTreeSet<_> = waits.iter().map(|(task, _)| task_name(*task)).into_set();
         let noun = if tasks.len() == 1 { "task" } else { "tasks" };
-        let (waits_for, reason) = reason(cause, &list(&waits.iter().map(|(_, wait)| label(wait)).collect()));
+        let (waits_for, reason) = reason(cause, &list(&waits.iter().map(|(_, wait)| label(wait)).into_set()));
         let text = format!(
             "{reason} ({noun} {}); {}",
             list(&tasks),

@@ -11,6 +11,7 @@ use crate::{
     clock::before,
     cluster::TaskId,
     dsl::{
+        internal::IntoOrdered,
         store::QueryKey,
         topology::{StoreOrigin, TopicRef},
     },
@@ -349,13 +350,13 @@ impl Source {
     /// Returns the partitions that this instance hosts. Fails while they are changing.
     fn assigned_partitions(&self) -> Result<BTreeSet<i32>> {
         let StoreLocation::Tasks { subtopology, .. } = self.location else {
-            return Ok(BTreeSet::from([0]));
+            return Ok([0].into_set());
         };
         // The state is not `Running` while a stream thread has yet to join the group.
         let running = self.queries.state.state() == State::Running;
         let assignment = self.queries.owners.assignment();
         if running && assignment.is_stable() {
-            return Ok(assignment.partitions(subtopology, self.reads_standbys()).collect());
+            return Ok(assignment.partitions(subtopology, self.reads_standbys()).into_set());
         }
         drop(assignment);
         let store = &self.store;

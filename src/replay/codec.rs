@@ -6,7 +6,7 @@ use std::{
 
 use crate::{
     dsl::{
-        internal::{AnyTypeSerde, TopicSerdes},
+        internal::{AnyTypeSerde, IntoOrdered, TopicSerdes},
         serde::{BytesSerde, Serde, SerdeContext, SerdeError, SharedSerde},
     },
     error::{Error, ErrorKind, Result},
@@ -108,7 +108,7 @@ impl<T: 'static> Codec<T> {
 
 /// Creates the error for a topic that the topology does not read or write. The message lists the `known` topics.
 pub(super) fn unknown_topic<'a>(topic: &str, verb: &str, known: impl Iterator<Item = &'a str>) -> Error {
-    let known: std::collections::BTreeSet<String> = known.map(|name| format!("`{name}`")).collect();
+    let known: std::collections::BTreeSet<String> = known.map(|name| format!("`{name}`")).into_set();
     let list = match known.is_empty() {
         true => "no topic".to_owned(),
         false => Vec::from_iter(known).join(", "),

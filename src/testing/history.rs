@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
-    dsl::topology::Topology,
+    dsl::{internal::IntoOrdered, topology::Topology},
     error::Result,
     runtime::{
         io::writer::SourceRecord,
@@ -55,6 +55,6 @@ pub(super) fn warm_start(
         });
         (topic.to_string(), open)
     };
-    let histories = topology.plan().history_plan().topics.iter().map(history).collect();
+    let histories = topology.plan().history_plan().topics.iter().map(history).into_map();
     WarmStart::new(topology, &plan.config, cluster, histories, BATCH_ROWS)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{checks::CheckResult, report::Records, simulator::Plan};
 use crate::{
-    dsl::{driver::TopologyTestDriver, topology::Subtopology},
+    dsl::{driver::TopologyTestDriver, internal::IntoOrdered, topology::Subtopology},
     state::Headers,
 };
 
@@ -20,7 +20,7 @@ pub(super) fn compare(plan: &Plan, records: &Records) -> CheckResult<u64> {
         .cache_bytes(0)
         .build()
         .map_err(failed)?;
-    let input_topics: BTreeSet<&str> = plan.input.iter().map(|input| &*input.topic).collect();
+    let input_topics: BTreeSet<&str> = plan.input.iter().map(|input| &*input.topic).into_set();
     let (inputs, outputs): (Vec<_>, Vec<_>) = records.iter().partition(|(topic, _)| input_topics.contains(&***topic));
     let sources = &plan.topology.plan().order_plan().sources;
     let mut input: Vec<_> = inputs.into_iter().flat_map(|(_, records)| records).collect();
@@ -89,8 +89,8 @@ fn difference(found: &[Output<'_>], expected: &[Output<'_>]) -> Option<String> {
 }
 
 fn last_values<'a>(records: &[Output<'a>]) -> BTreeMap<Option<&'a [u8]>, &'a [u8]> {
-    let last: BTreeMap<_, _> = records.iter().map(|(key, value, _)| (*key, *value)).collect();
+    let last: BTreeMap<_, _> = records.iter().map(|(key, value, _)| (*key, *value)).into_map();
     last.into_iter()
         .filter_map(|(key, value)| Some((key, value?)))
-        .collect()
+        .into_map()
 }

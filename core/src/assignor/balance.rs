@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
-use crate::cluster::TaskId;
+use crate::{cluster::TaskId, dsl::internal::IntoOrdered};
 
 /// The load of a process or a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Item {
 
 /// Assigns each item and updates `loads`. If `sticky`, items stay with their owners regardless of the balance.
 pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BTreeMap<TaskId, usize> {
-    let by_task = items.iter().map(|item| (item.task, item)).collect();
+    let by_task = items.iter().map(|item| (item.task, item)).into_map();
     let mut matching = Matching {
         assignees: assign_quotas(loads, items, sticky),
         items: by_task,

@@ -7,7 +7,10 @@ use std::{
 };
 
 use super::{PayloadError, Position, Settings, Subscription, TaskFacts};
-use crate::cluster::{TaskId, TopicPartition, internal::classic::JoinedMember};
+use crate::{
+    cluster::{TaskId, TopicPartition, internal::classic::JoinedMember},
+    dsl::internal::IntoOrdered,
+};
 
 /// A member with a valid subscription.
 pub(super) struct Member<'a> {
@@ -116,7 +119,7 @@ impl<'a> Group<'a> {
         }
         let task = |(id, facts): (&TaskId, &'t TaskFacts)| {
             let claimed = facts.inputs.iter().filter_map(|partition| claims.get(partition));
-            let owners = claimed.flat_map(|(_, members)| members).copied().collect();
+            let owners = claimed.flat_map(|(_, members)| members).copied().into_set();
             let reported = positions.get(id).map_or(&[][..], Vec::as_slice);
             let progress = if facts.changelogs.is_empty() {
                 Vec::new()

@@ -8,7 +8,7 @@ use super::{
     Instructions,
     group::{Group, Task},
 };
-use crate::cluster::TaskId;
+use crate::{cluster::TaskId, dsl::internal::IntoOrdered};
 
 /// How often a closing member asks for a rebalance, in which the others report their progress.
 const PROBING_INTERVAL_MS: i64 = 1_000;
@@ -32,7 +32,7 @@ pub(super) fn hand_over(
         .iter()
         .filter(|task| task.owners.iter().any(|owner| closing_process(owner).is_some()))
         .map(|task| (task.id, task))
-        .collect();
+        .into_map();
     let mut waiting = BTreeSet::new();
     for (member, assignment) in group.members.iter().zip(assignments.iter_mut()) {
         for entry in assignment.active.extract_if(.., |(id, _)| departing.contains_key(id)) {

@@ -9,7 +9,10 @@ use super::{
     standbys::assign_standbys,
     threads::{MemberTasks, assign_members},
 };
-use crate::cluster::{QueryEndpoint, TaskId, TopicPartition, internal::classic::JoinedMember};
+use crate::{
+    cluster::{QueryEndpoint, TaskId, TopicPartition, internal::classic::JoinedMember},
+    dsl::internal::IntoOrdered,
+};
 
 /// Assigns the tasks. `wall_ms` is the leader's wall-clock time.
 pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, settings: &Settings, wall_ms: i64) -> Plan {
@@ -21,7 +24,7 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
             .for_each(|assignment| assignment.error = Instructions::SHUTDOWN);
     } else {
         let closing = group.members.iter().filter(|member| group.is_closing(member.process));
-        let closing: BTreeSet<&str> = closing.map(|member| member.id).collect();
+        let closing: BTreeSet<&str> = closing.map(|member| member.id).into_set();
         if closing.is_empty() {
             assignments = assign(&group, tasks, settings, wall_ms);
         } else {
@@ -40,7 +43,7 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
         add_endpoints(&mut assignments, &group);
     }
     let ids = group.members.iter().map(|member| member.id.to_owned());
-    let mut instructions: BTreeMap<String, Instructions> = ids.zip(assignments).collect();
+    let mut instructions: BTreeMap<String, Instructions> = ids.zip(assignments).into_map();
     instructions.extend(unreadable.keys().map(|id| (id.clone(), Instructions::default())));
     Plan {
         instructions,
@@ -78,7 +81,7 @@ fn assign(
 
 fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], member_tasks: MemberTasks) {
     let inputs = |task: &Task<'_>| -> (TaskId, Vec<TopicPartition>) { (task.id, task.facts.inputs.clone()) };
-    let by_id: BTreeMap<TaskId, &Task<'_>> = tasks.iter().map(|task| (task.id, task)).collect();
+    let by_id: BTreeMap<TaskId, &Task<'_>> = tasks.iter().map(|task| (task.id, task)).into_map();
     for (task, member) in &member_tasks.active {
         let (Some(task), Some(assignment)) = (by_id.get(task), assignments.get_mut(*member)) else {
             continue;

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cluster::{TopicInfo, internal::TopologyDescription};
+use crate::{
+    cluster::{TopicInfo, internal::TopologyDescription},
+    dsl::internal::IntoOrdered,
+};
 
 /// The differences between the group's topology and a new one.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -79,17 +82,17 @@ type Topics<'a> = BTreeMap<&'a str, &'a TopicInfo>;
 
 fn changelogs(topology: &TopologyDescription) -> Topics<'_> {
     let topics = topology.subtopologies.iter().flat_map(|s| &s.state_changelog_topics);
-    topics.map(|topic| (&*topic.name, topic)).collect()
+    topics.map(|topic| (&*topic.name, topic)).into_map()
 }
 
 fn repartitions(topology: &TopologyDescription) -> Topics<'_> {
     let topics = topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
-    topics.map(|topic| (&*topic.name, topic)).collect()
+    topics.map(|topic| (&*topic.name, topic)).into_map()
 }
 
 fn sources(topology: &TopologyDescription) -> BTreeSet<String> {
     let topics = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
-    topics.cloned().collect()
+    topics.cloned().into_set()
 }
 
 fn topics_only_in(topics: &Topics<'_>, other: &Topics<'_>) -> Vec<String> {

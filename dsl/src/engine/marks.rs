@@ -8,6 +8,8 @@ use std::{
     rc::Rc,
 };
 
+use crate::ordered::IntoOrdered;
+
 /// The kind of a mark. Its prefix is part of the stored format.
 #[derive(Clone, Copy)]
 pub(crate) enum Mark {
@@ -118,7 +120,7 @@ impl Marks {
 
     pub(super) fn restore(&self, committed: &[(String, i64)], source_times: &[i64]) {
         let values = committed.iter().filter(|(name, _)| Self::is_mark(name));
-        self.values.replace(values.cloned().collect());
+        self.values.replace(values.cloned().into_map());
         self.source_times.replace(source_times.to_vec());
     }
 
@@ -198,7 +200,7 @@ impl Marks {
             {
                 return false;
             }
-            backfill_marks_of_tasks.insert(BTreeSet::from_iter(marks_of(Mark::BackfillProgress)));
+            backfill_marks_of_tasks.insert(marks_of(Mark::BackfillProgress).into_set());
         }
         backfill_marks_of_tasks.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }

@@ -5,6 +5,7 @@ use crate::{
     engine::{BoxError, Change, NodeFactory, ProcessResult, TableChildren, TableReceiver, TaskContext, table_port},
     operators::{fold::Fold, late::connect_late, stream_aggregate::stream_aggregate},
     options::Materialized,
+    ordered::IntoOrdered,
     serde::SharedSerde,
     stream::factory,
     table::{
@@ -289,7 +290,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         };
         let name = materialized.operator.name();
         let (node, name) = self.add(name, (&store, None), make, merge_factory::<K, A>());
-        let sources = Arc::new(BTreeSet::from([name.clone()]));
+        let sources = Arc::new([name.clone()].into_set());
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
 
@@ -323,7 +324,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let store_and_grace = (&table.store, Some(table.grace_ms()));
         let name = materialized.operator.name();
         let (node, name) = self.add(name, store_and_grace, make, merge_factory::<Windowed<K>, A>());
-        let sources = Arc::new(BTreeSet::from([name.clone()]));
+        let sources = Arc::new([name.clone()].into_set());
         table.into_table(&self.builder, (node, name), sources)
     }
 

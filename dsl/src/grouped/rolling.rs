@@ -1,5 +1,5 @@
 //! Adds the operator for rolling features to a grouped stream.
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use super::KGroupedStream;
 use crate::{
@@ -8,6 +8,7 @@ use crate::{
         late::connect_late,
         rolling::{Event, Output},
     },
+    ordered::IntoOrdered,
     stream::KStream,
     topology::{Step, TopologyWriter},
 };
@@ -93,7 +94,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         features.set_exact(builder.event_time.exact);
         let (store, (operator, factory)) = features.into_operator(key, output, !events.is_empty());
         let copartitioned = Vec::from_iter(events.iter().flat_map(|stream| stream.sources.iter().cloned()));
-        let sources = BTreeSet::from_iter(parent.sources.iter().chain(&copartitioned).cloned());
+        let sources = parent.sources.iter().chain(&copartitioned).cloned().into_set();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, operator.clone(), factory.clone());
             writer.add_store(store.clone(), std::slice::from_ref(name));

@@ -1,7 +1,6 @@
 //! Tables grouped by a new key: `group_by` and its aggregations.
 use std::{
     cell::{OnceCell, RefCell},
-    collections::BTreeSet,
     rc::Rc,
     sync::Arc,
 };
@@ -15,6 +14,7 @@ use crate::{
         table_group_by::{Selector, table_group_by},
     },
     options::{Grouped, Materialized},
+    ordered::IntoOrdered,
     serde::{GroupedChange, GroupedChangeSerde, I64Serde, SharedSerde},
     stream::{Named, SinkOptions, TimestampExtractor, sink_factory, source_factory},
     table::{KTable, emitted::EmittedPlan, view::StoredView},
@@ -554,7 +554,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             .builder
             .borrow_mut()
             .add(&[parent], name.clone(), Step::Other, write);
-        let sources = Arc::new(BTreeSet::from([source]));
+        let sources = Arc::new([source].into_set());
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
 

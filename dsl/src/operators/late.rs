@@ -7,6 +7,7 @@ use super::merge::PassThrough;
 use crate::{
     engine::port,
     options::StreamJoined,
+    ordered::IntoOrdered,
     stream::{KStream, factory},
     topology::{Builder, GraphId, Operator, Step, TopologyWriter},
 };
@@ -34,7 +35,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         builder.check_name(&name);
         Self {
             node: builder.add(&[Builder::ROOT], name.clone(), Step::Other, write),
-            sources: Arc::new(BTreeSet::from([name.clone()])),
+            sources: Arc::new([name.clone()].into_set()),
             name,
             repartition_required: false,
             has_computed_keys: false,

@@ -3,6 +3,7 @@ use std::{collections::BTreeSet, slice::from_ref, sync::Arc};
 
 use crate::{
     engine::{Children, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
+    ordered::IntoOrdered,
     serde::{Assurance, SharedSerde, normalized},
     stream::{KStream, Named, factory},
     topology::{Builder, Operator, Step, TopologyWriter},
@@ -127,7 +128,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             }
             writer.add_processor(name, &parents, Operator::pass(), factory.clone());
         };
-        let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
+        let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().into_set();
         let step = Step::Merges { has_computed_keys };
         let node = builder.add(&[self.node, other.node], name.clone(), step, write);
         self.allow_repartition(&mut builder, node, None, None);

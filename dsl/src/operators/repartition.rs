@@ -1,9 +1,10 @@
 //! `repartition`: routes records through a topic, so that equal keys reach the same task.
-use std::{collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
+use std::{rc::Rc, slice::from_ref, sync::Arc};
 
 use super::carried::{Carrier, RecordSerdes, SendBranch};
 use crate::{
     engine::{Children, DropReason, NodeFactory, ProcessResult, Receiver, Record, SourceFactory, TaskContext, port},
+    ordered::IntoOrdered,
     serde::{BytesSerde, CheckedSerde, OptionSerde, SharedSerde},
     stream::{
         KStream, Partitioner, Relay, Repartitioned, SinkOptions, TimestampExtractor, factory, maybe_omitted,
@@ -260,7 +261,7 @@ fn repartition<K: 'static, V: 'static>(
         name: source.clone(),
         key_serde: Some(key),
         value_serde: Some(value),
-        sources: Arc::new(BTreeSet::from([source])),
+        sources: Arc::new([source].into_set()),
         repartition_required: false,
         has_computed_keys: false,
     }

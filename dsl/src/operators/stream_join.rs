@@ -10,6 +10,7 @@ use millstream_state::{StoreBackend, StoreKind, internal::LoggedHeaders};
 use crate::{
     engine::{BoxError, KeyReuse},
     options::StreamJoined,
+    ordered::IntoOrdered,
     serde::SharedSerde,
     store::StoreSerdes,
     stream::KStream,
@@ -312,7 +313,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         builder.check_not_always_null(&names.merge, Some(&key));
         builder.check_not_always_null(&names.merge, Some(&value));
         builder.check_not_always_null(&names.merge, Some(&other_value));
-        let sources: BTreeSet<_> = this.sources.union(&other.sources).cloned().collect();
+        let sources: BTreeSet<_> = this.sources.union(&other.sources).cloned().into_set();
         let stream = KStream {
             builder: self.builder.clone(),
             node: this.node,

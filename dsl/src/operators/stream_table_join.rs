@@ -8,6 +8,7 @@ use crate::{
     engine::{BoxError, port},
     operators::{implicit_repartition, repartition_topic, skip_repartition_names},
     options::Joined,
+    ordered::IntoOrdered,
     serde::SharedSerde,
     stream::{KStream, factory},
     table::KTable,
@@ -247,7 +248,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             Arc::new(GraceBuffer::new(&name, grace_ms, key, value, reuse_key_bytes))
         });
         let key_serde = joined.key.or_else(|| stream.key_serde.clone());
-        let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().collect();
+        let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().into_set();
         let copartitioned: Vec<_> = sources.iter().cloned().collect();
         let (own_updates, serdes) = (joined.own_updates, (key.clone(), value.clone()));
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -323,7 +324,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     name: shared.source,
                     key_serde: shared.key,
                     value_serde: shared.value,
-                    sources: Arc::new(BTreeSet::from([source])),
+                    sources: Arc::new([source].into_set()),
                     repartition_required: false,
                     has_computed_keys: false,
                 };

@@ -5,7 +5,6 @@
 //! has the timestamp, headers, topic, partition and offset of the last update.
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
     rc::Rc,
     sync::Arc,
 };
@@ -24,6 +23,7 @@ use crate::{
         time::{Clock, HasTime, TimedOperator},
     },
     options::{Bounds, Suppressed, Until, WhenFull},
+    ordered::IntoOrdered,
     serde::{SharedSerde, write_key},
     stream::factory,
     table::{
@@ -402,7 +402,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         Self {
             node,
             name,
-            sources: Arc::new(BTreeSet::from([self.name.clone()])),
+            sources: Arc::new([self.name.clone()].into_set()),
             queryable: None,
             view: Rc::new(view),
             ..self.clone()

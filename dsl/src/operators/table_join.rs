@@ -12,6 +12,7 @@ use crate::{
         TaskContext, backfill::TableRole, table_port,
     },
     options::Materialized,
+    ordered::IntoOrdered,
     store::Queryable,
     stream::factory,
     table::{
@@ -584,7 +585,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             .map(|p| p.plan.key.clone())
             .or_else(|| self.key_serde.clone());
         let value_serde = planned.as_ref().map(|p| p.plan.value.clone());
-        let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().collect();
+        let sources: BTreeSet<_> = self.sources.union(&other.sources).cloned().into_set();
         let copartitioned: Vec<_> = sources.iter().cloned().collect();
         let has_computed_input = self.view.lineage().is_computed || other.view.lineage().is_computed;
         let checks_omissions = builder.event_time.exact && has_computed_input;

@@ -2,7 +2,7 @@
 //!
 //! A record with a null key is dropped and counted, and a tombstone deletes the row. As in Kafka Streams, out-of-order
 //! updates are applied and logged.
-use std::{cell::Cell, collections::BTreeSet, sync::Arc};
+use std::{cell::Cell, sync::Arc};
 
 use crate::{
     engine::{
@@ -11,6 +11,7 @@ use crate::{
     },
     operators::implicit_repartition,
     options::Materialized,
+    ordered::IntoOrdered,
     serde::{OptionSerde, SharedSerde},
     stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
     table::{
@@ -277,7 +278,7 @@ impl StreamsBuilder {
             Arc::new(OptionSerde::new(value.clone())),
         );
         let input = repartition.as_ref().map_or(&source, |topic| &topic.source).clone();
-        let (sources, stored_key) = (Arc::new(BTreeSet::from([input.clone()])), key.clone());
+        let (sources, stored_key) = (Arc::new([input.clone()].into_set()), key.clone());
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source, view.clone());
         builder.history.journal.tables.extend(topics.single());
         if topics.single().is_none() {

@@ -1,8 +1,9 @@
 //! [`StreamsBuilder`], which adds the sources and stores of a topology.
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use crate::{
     engine::ProcessorWrapper,
+    ordered::IntoOrdered,
     processor::{Processor, process_node},
     serde::{DefaultSerde, Serde},
     store::Store,
@@ -248,7 +249,7 @@ impl StreamsBuilder {
             name: name.clone(),
             key_serde: Some(key),
             value_serde: Some(value),
-            sources: Arc::new(BTreeSet::from([name])),
+            sources: Arc::new([name].into_set()),
             repartition_required: false,
             has_computed_keys: false,
         }

@@ -1,5 +1,5 @@
 //! Converts the logical graph to a topology. Nodes are written in creation order, each after its parents.
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
@@ -9,6 +9,7 @@ use super::{
     search::{self, Candidate},
     shared_outputs::{self, SharedOutput},
 };
+use crate::ordered::IntoOrdered;
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
@@ -127,7 +128,7 @@ fn write_all(
     // For each logical node that has been written, the name under which its children find it.
     let mut written = vec![None; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes[id.0].priority, id);
-    let mut queue = BTreeSet::from_iter(builder.nodes.first().map(|_| priority(Builder::ROOT)));
+    let mut queue = builder.nodes.first().map(|_| priority(Builder::ROOT)).into_set();
     while let Some((_, id)) = queue.pop_first() {
         let node = &builder.nodes[id.0];
         let ready = node

@@ -11,7 +11,10 @@ use super::{
     TopologyPlan, TopologyWriter,
     node::{NodeKind, with_upstream},
 };
-use crate::engine::{NodeFactory, SourceFactory};
+use crate::{
+    engine::{NodeFactory, SourceFactory},
+    ordered::IntoOrdered,
+};
 
 /// The variants of nodes whose input may lack values, by name. A source and its counts must change together.
 #[derive(Clone, Default)]
@@ -62,6 +65,6 @@ impl TopologyPlan<'_> {
     pub(super) fn counted_topics(self, application_id: &str) -> BTreeSet<String> {
         let sources = self.0.inner.counted_sources.iter();
         let topics = sources.flat_map(|n| self.0.inner.nodes[*n].source_topics());
-        topics.map(|topic| topic.full_name(application_id)).collect()
+        topics.map(|topic| topic.full_name(application_id)).into_set()
     }
 }

@@ -8,6 +8,7 @@ use super::{
     Builder, GraphId, TopicKind, TopologyWriter,
     node::{depth_first_upstream, descendants, store_users},
 };
+use crate::ordered::IntoOrdered;
 
 /// Writes a repartition topic after the given parent, and returns the node that forwards its records.
 pub(crate) type WriteTopic = Rc<dyn Fn(&Arc<str>, &mut TopologyWriter) -> Arc<str>>;
@@ -80,7 +81,7 @@ impl TopologyWriter {
                     .flat_map(|store| store_users(nodes, store))
                     .chain([n])
             };
-            let met = BTreeSet::from_iter(depth_first_upstream(nodes, keyed.flat_map(users).collect()));
+            let met = depth_first_upstream(nodes, keyed.flat_map(users).collect()).into_set();
             let sources = met
                 .into_iter()
                 .map(|n| &nodes[n])

@@ -11,6 +11,7 @@ use super::{
     node::{descendants, topics_read},
     operator::History,
 };
+use crate::ordered::IntoOrdered;
 
 /// The warm-start plan of a topology, which is empty if no source has history. Not a stable interface.
 #[derive(Clone, Debug, Default)]
@@ -88,7 +89,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, flows: &[Flow]) {
     let reaches_state = |source: &usize| descendants(nodes, *source).iter().any(|n| nodes[*n].has_state());
     writer.history.stateful_topics = topics_read(nodes, sources.into_iter().filter(reaches_state));
     let skipping = with_history.filter(|n| nodes[*n].operator.history == History::Skips);
-    writer.history.skipping = skipping.map(|n| nodes[n].name.clone()).collect();
+    writer.history.skipping = skipping.map(|n| nodes[n].name.clone()).into_set();
     for (name, message) in violations {
         writer.violation(&name, message);
     }

@@ -5,14 +5,17 @@ use super::{
     Nodes,
     node::{async_settings, descendants},
 };
-use crate::engine::{TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
+use crate::{
+    engine::{TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode},
+    ordered::IntoOrdered,
+};
 
 pub(super) fn delayed_nodes(nodes: &Nodes) -> BTreeSet<Arc<str>> {
     (0..nodes.len())
         .filter(|n| async_settings(&nodes[*n]).is_some())
         .flat_map(|index| descendants(nodes, index))
         .map(|n| nodes[n].name.clone())
-        .collect()
+        .into_set()
 }
 
 /// Returns the async operators of a task in topology order. `hooks` has an entry for each node of the topology.

@@ -15,6 +15,7 @@ use super::{
     },
     operator::{History, Output, Span, State, Time, Timing, Updates, Values},
 };
+use crate::ordered::IntoOrdered;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -164,16 +165,19 @@ impl TopologyPlan<'_> {
         let extracted_times = data.history.journal.extracted_times.keys();
         Paths {
             stores: data.needs(None),
-            outputs: BTreeMap::from_iter(ends.into_iter().map(|(name, ends)| (name, data.paths_to(&ends)))),
+            outputs: ends
+                .into_iter()
+                .map(|(name, ends)| (name, data.paths_to(&ends)))
+                .into_map(),
             unrepeatable: unrepeatable.map(|node| node.name.to_string()).collect(),
             sorted: order
                 .sort_bounds
                 .keys()
                 .chain(order.written_by.keys())
                 .map(ToString::to_string)
-                .collect(),
+                .into_set(),
             side_effects: side_effects.map(|node| node.name.to_string()).collect(),
-            extracted_times: extracted_times.map(ToString::to_string).collect(),
+            extracted_times: extracted_times.map(ToString::to_string).into_set(),
             cut_over: data.history.cut_over,
         }
     }
@@ -190,7 +194,7 @@ impl TopologyData {
 
     fn paths_to(&self, ends: &BTreeSet<usize>) -> OutputPaths {
         let nodes = &self.nodes;
-        let upstream = BTreeSet::from_iter(ends.iter().flat_map(|end| with_upstream(nodes, *end)));
+        let upstream = ends.iter().flat_map(|end| with_upstream(nodes, *end)).into_set();
         let stores = || upstream.iter().flat_map(|n| self.stores_owned_by(*n));
         // The parts of a join or a cogroup are one hold.
         let first_part = |n: usize| operator_parts(nodes, n).min().unwrap_or(n);
@@ -212,7 +216,7 @@ impl TopologyData {
                 (hold, expires_rows.then_some(name)),
             ))
         });
-        let holders = Vec::from_iter(BTreeMap::from_iter(operators).into_iter().chain(ttls));
+        let holders = Vec::from_iter(operators.into_map().into_iter().chain(ttls));
         let holds = Vec::from_iter(holders.iter().map(|(_, (hold, _))| *hold));
         let since_hold = match &*holders {
             [(n, (_, Some(store)))] => self.plain_path(*n, ends).map(|path| (path, store)),

@@ -4,7 +4,6 @@
 //! records that an async operator holds do not depend on the partition. An exact topology reads no pattern.
 //! Topics that are merged into an output are included, because only a single task can order the records of a key.
 use std::{
-    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
     sync::Arc,
@@ -18,6 +17,7 @@ use super::{
 };
 use crate::{
     engine::{Handlers, TaskGraph, WrappedSource, murmur2, placement::PlacedSource},
+    ordered::IntoOrdered,
     serde::KeyBytes,
 };
 
@@ -60,7 +60,7 @@ impl PlacedInput<'_> {
         let inputs = stores.flat_map(|store| store_users(nodes, store)).flat_map(upstream);
         // A record that returns has the partition of its sender, however the key is encoded.
         let inputs = inputs.filter(|n| !nodes[*n].topic_kind().is_some_and(TopicKind::returns));
-        let mut topics = topics_read(nodes, BTreeSet::from_iter(inputs));
+        let mut topics = topics_read(nodes, inputs.into_set());
         topics.retain(|topic| topic != self.topic);
         topics
     }

@@ -10,7 +10,10 @@ use super::{
     },
     operator::Requests,
 };
-use crate::engine::requests::{RequestExit, TICKET};
+use crate::{
+    engine::requests::{RequestExit, TICKET},
+    ordered::IntoOrdered,
+};
 
 /// A topic of requests. The first three fields are node names.
 #[derive(Clone)]
@@ -60,7 +63,7 @@ impl TopologyWriter {
         let takes_requests = |n: &usize| self.nodes[*n].operator.requests != Requests::Ends;
         let next = |n| children(&self.nodes, n).into_iter().filter(takes_requests).collect();
         let after = reachable(from, next).into_iter().chain([from]);
-        &BTreeSet::from_iter(after) & &with_upstream(&self.nodes, to)
+        &after.into_set() & &with_upstream(&self.nodes, to)
     }
 
     /// Returns the repartition sources and async operators at which requests resume, in topology order. The flag says

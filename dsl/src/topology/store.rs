@@ -1,10 +1,10 @@
 //! Stores of a topology and the configs of their changelogs.
-use std::{any::Any, collections::BTreeMap, sync::Arc};
+use std::{any::Any, sync::Arc};
 
 use millstream_state::{StoreBackend, StoreKind, StoreSpec, internal::LoggedHeaders};
 
 use super::{InternalTopic, StoreSource, manifest::Settings};
-use crate::{serde::RowText, window::DAY_MS};
+use crate::{ordered::IntoOrdered, serde::RowText, window::DAY_MS};
 
 /// A task's store and its changelog topic.
 #[derive(Clone, Debug)]
@@ -165,10 +165,11 @@ impl StoreBuilder {
             | StoreKind::Suppress
             | StoreKind::RecordBuffer => ("compact", None),
         };
-        let mut config = BTreeMap::from([
+        let mut config = [
             ("cleanup.policy".to_owned(), policy.to_owned()),
             ("message.timestamp.type".to_owned(), "CreateTime".to_owned()),
-        ]);
+        ]
+        .into_map();
         config.extend(duration.map(|(key, ms)| (key.to_owned(), ms.saturating_add(DAY_MS).to_string())));
         config.extend(self.topic_config.iter().cloned());
         config.into_iter().collect()

@@ -26,6 +26,7 @@ use tokio::{
 use super::status;
 use crate::{
     client::Progress,
+    dsl::internal::IntoOrdered,
     http::{
         json,
         reply::{ErrorResponse, json_text},
@@ -53,7 +54,7 @@ pub(super) async fn get(shared: Shared, clients: Arc<OverviewClients>) -> Result
     let queries = &*running.queries;
     let own = queries.address.as_ref().map(|(host, port)| authority(host, *port));
     let endpoints = queries.owners.all();
-    let mut others: BTreeSet<String> = endpoints.iter().map(|e| authority(&e.host, e.port)).collect();
+    let mut others: BTreeSet<String> = endpoints.iter().map(|e| authority(&e.host, e.port)).into_set();
     others.retain(|address| Some(address) != own.as_ref());
     let requests: Vec<_> = others
         .into_iter()

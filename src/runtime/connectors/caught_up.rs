@@ -12,6 +12,7 @@ use crate::{
         internal::{GroupClient, GroupRequest, GroupResponse},
     },
     connect::status::{Role, StatusKey, Statuses},
+    dsl::internal::IntoOrdered,
     error::Result,
     runtime::{
         REQUEST_TIMEOUT,
@@ -156,7 +157,7 @@ impl CatchUp {
         isolation: Isolation,
     ) -> AttemptResult<Vec<(TopicPartition, (i64, i64))>> {
         if self.ends.is_none() {
-            let topics = Vec::from_iter(std::collections::BTreeSet::from_iter(topics));
+            let topics = Vec::from_iter(topics.into_set());
             let partitions = self.admin.partitions(&topics, REQUEST_TIMEOUT)?;
             let bounds = self.admin.offsets(&partitions, isolation, REQUEST_TIMEOUT)?;
             self.ends = Some(partitions.into_iter().zip(bounds).collect());
@@ -190,7 +191,7 @@ impl CatchUp {
                     return Ok(offsets
                         .iter()
                         .map(|o| (o.partition.clone(), SinkOffset::from_committed(o)))
-                        .collect());
+                        .into_map());
                 }
                 _ => self.waker.wait(POLL),
             }

@@ -18,6 +18,7 @@ use crate::{
         self, Admin, ErrorClass, Isolation, TaskId,
         internal::{Consumer, ConsumerConfig, GroupClient, GroupRequest, GroupResponse, Producer, RequestId, Waker},
     },
+    dsl::internal::IntoOrdered,
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
@@ -299,7 +300,7 @@ impl ConnectorRunner {
             .owners
             .assignment()
             .partitions(subtopology, false)
-            .collect();
+            .into_set();
         let has_role = self.cx.blueprint.role.as_ref().is_none_or(|role| match &self.plan {
             Plan::Source(source) => role.runs_source(&source.endpoint.name),
             Plan::Sink(_) => role.is_live(),
@@ -327,15 +328,15 @@ impl ConnectorRunner {
         let (parts, tasks) = self.counts.unwrap_or((0, 1));
         let task_of = |part: usize| TaskId::new(subtopology, (part % tasks) as i32);
         let all = (0..parts).map(|part| (part, task_of(part)));
-        Ok(all.filter(|(_, task)| active.contains(&task.partition)).collect())
+        Ok(all.filter(|(_, task)| active.contains(&task.partition)).into_map())
     }
 
     fn look_up_counts(&mut self) -> cluster::Result<Option<(usize, usize)>> {
         let (b, endpoint) = (&self.cx.blueprint, self.plan.endpoint().1);
         let own = find_subtopology(&b.topology, endpoint.subtopology).into_iter();
         let named = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
-        let inputs: BTreeSet<String> = named.map(|topic| topic.full_name(&b.config.application_id)).collect();
-        let topics: BTreeSet<String> = inputs.iter().chain([&endpoint.topic]).cloned().collect();
+        let inputs: BTreeSet<String> = named.map(|topic| topic.full_name(&b.config.application_id)).into_set();
+        let topics: BTreeSet<String> = inputs.iter().chain([&endpoint.topic]).cloned().into_set();
         let found = self
             .cx
             .admin

@@ -16,7 +16,11 @@ use crate::{
     cluster::{Admin, Isolation, internal::Waker},
     config::StreamsConfig,
     connect::{ConnectError, ConnectErrorKind, SinkOptions, SourceOptions},
-    dsl::{engine::TopicRef, internal::calls::Spawn, topology::Topology},
+    dsl::{
+        engine::TopicRef,
+        internal::{IntoOrdered, calls::Spawn},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
@@ -212,7 +216,7 @@ impl ConnectorSetup {
     /// Returns the topics that the sources write and the sinks read.
     pub(crate) fn topics(&self) -> Vec<String> {
         let topics = self.source_outputs().chain(self.sink_inputs().map(|(_, topic)| topic));
-        Vec::from_iter(BTreeSet::from_iter(topics.map(str::to_owned)))
+        Vec::from_iter(topics.map(str::to_owned).into_set())
     }
 
     /// Returns the group of each sink, with the group that it has in another application.
@@ -268,7 +272,7 @@ impl ConnectorSetup {
             ));
         }
         if self.has_sources() {
-            let counts = BTreeMap::from_iter(admin.partition_counts(&self.topics(), REQUEST_TIMEOUT)?);
+            let counts = admin.partition_counts(&self.topics(), REQUEST_TIMEOUT)?.into_map();
             self.missing_partitions(&counts).next().map_or(Ok(()), Err)?;
             topics::create(admin, &[Topic::positions(&self.config, &self.config.application_id)])?;
         }

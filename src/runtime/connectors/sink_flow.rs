@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::sink_offset::SinkOffset;
-use crate::connect::SinkRecord;
+use crate::{connect::SinkRecord, dsl::internal::IntoOrdered};
 
 pub(super) const BATCH_RECORDS: usize = 1_000;
 /// Once a target has taken only part of a write, at most one record in this many is repeated because it overflows.
@@ -48,7 +48,7 @@ impl FlowControl {
         if durable.is_empty() {
             return;
         }
-        let (durable, mut unwritten_keys) = (BTreeSet::from_iter(durable), BTreeSet::new());
+        let (durable, mut unwritten_keys) = (durable.into_set(), BTreeSet::new());
         records.retain(|record| {
             // A record that has overtaken one of its key is repeated, so that the key ends with its newest value.
             let is_left =

@@ -12,7 +12,7 @@ use crate::{
         CopartitionGroup, SubtopologyDescription, TopologyDescription,
         derivation::{inputs, members},
     },
-    dsl::topology::Topology,
+    dsl::{internal::IntoOrdered, topology::Topology},
 };
 
 /// Returns one topology description for each order to try, the most likely order first.
@@ -47,7 +47,7 @@ fn covers(arranged: &TopologyDescription, required: &TopologyDescription) -> boo
     fn groups(s: &SubtopologyDescription) -> impl Iterator<Item = BTreeSet<&str>> {
         s.copartition_groups
             .iter()
-            .map(|group| members(s, group).into_iter().collect())
+            .map(|group| members(s, group).into_iter().into_set())
     }
     let mut pairs = arranged.subtopologies.iter().zip(&required.subtopologies);
     pairs.all(|(arranged, required)| {

@@ -33,6 +33,7 @@ use crate::{
         },
     },
     config::KAFKA_SESSION_TIMEOUT,
+    dsl::internal::IntoOrdered,
     hosting::assignment::{Heartbeats, MemberStatus},
     membership::{
         GroupStatus, StatusCode,
@@ -140,7 +141,7 @@ impl ClassicControl {
         Self {
             parts: ClassicParts {
                 blueprint: b.clone(),
-                stateful: stateful.map(|s| s.id).collect(),
+                stateful: stateful.map(|s| s.id).into_set(),
                 fingerprint: leader.fingerprint.clone(),
                 client_id: client_id.to_owned(),
                 positions: positions.clone(),

@@ -18,7 +18,7 @@ use crate::{
         ClusterError, ErrorClass, TaskId, TopicPartition,
         internal::{classic::JoinedMember, codes::STREAMS_INVALID_TOPOLOGY},
     },
-    dsl::{engine::TopicRef, topology::Topology},
+    dsl::{engine::TopicRef, internal::IntoOrdered, topology::Topology},
     error::{Error, ErrorKind},
     runtime::shared::patterns::Patterns,
     task::task_name,
@@ -66,7 +66,11 @@ impl Compatibility {
             lines.extend(changelogs.map(|topic| format!("{} changelog {}\n", s.id, topic.name)));
             sources.insert(
                 s.id,
-                s.sources.iter().filter(|topic| !topic.is_pattern()).map(name).collect(),
+                s.sources
+                    .iter()
+                    .filter(|topic| !topic.is_pattern())
+                    .map(name)
+                    .into_set(),
             );
         }
         let hash: [u8; 32] = Sha256::digest(lines.into_iter().collect::<String>()).into();
@@ -155,7 +159,11 @@ impl Compatibility {
         }
         let all = std::iter::once(own).chain(group.iter().map(|(_, instructions)| instructions));
         let tasks: Vec<&(TaskId, Vec<TopicPartition>)> = all.flat_map(|i| i.active.iter().chain(&i.standby)).collect();
-        let assigned: BTreeSet<&str> = tasks.iter().flat_map(|(_, inputs)| inputs).map(|p| &*p.topic).collect();
+        let assigned: BTreeSet<&str> = tasks
+            .iter()
+            .flat_map(|(_, inputs)| inputs)
+            .map(|p| &*p.topic)
+            .into_set();
         for (task, inputs) in &tasks {
             let name = task_name(*task);
             if let Some(foreign) = inputs

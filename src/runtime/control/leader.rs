@@ -28,6 +28,7 @@ use crate::{
             layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
         },
     },
+    dsl::internal::IntoOrdered,
     error::Error,
     runtime::{
         Next, REQUEST_TIMEOUT,
@@ -328,7 +329,7 @@ impl GroupLeader {
         };
         let topics: Vec<String> = topology.topic_names().into_iter().map(str::to_owned).collect();
         let counts = admin.partition_counts(&topics, REQUEST_TIMEOUT)?;
-        Ok((topology, counts.into_iter().collect()))
+        Ok((topology, counts.into_iter().into_map()))
     }
 
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
@@ -419,7 +420,7 @@ impl GroupLeader {
             .into_iter()
             .flatten()
             .map(|o| (o.partition, o.offset))
-            .collect()
+            .into_map()
     }
 
     fn watch(&mut self, member: u64, counts: Option<PartitionCounts>, now: Now) {
@@ -442,7 +443,7 @@ impl GroupLeader {
         let active = assignments
             .into_iter()
             .flat_map(|(_, instructions)| instructions.active);
-        let read: BTreeSet<TopicPartition> = active.flat_map(|(_, partitions)| partitions).collect();
+        let read: BTreeSet<TopicPartition> = active.flat_map(|(_, partitions)| partitions).into_set();
         let all = inputs.iter().flat_map(|topic| {
             let name: Arc<str> = topic.as_str().into();
             (0..counts.get(topic).copied().unwrap_or(0))

@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use crate::dsl::internal::IntoOrdered;
+
 pub(super) struct DelayedTopics {
     /// The bound and the horizon time of each topic.
     topics: BTreeMap<String, (Duration, i64)>,
@@ -15,7 +17,7 @@ pub(super) struct DelayedTopics {
 impl DelayedTopics {
     pub(super) fn new(bounds: impl Iterator<Item = (String, Duration)>) -> Self {
         Self {
-            topics: bounds.map(|(topic, bound)| (topic, (bound, -1))).collect(),
+            topics: bounds.map(|(topic, bound)| (topic, (bound, -1))).into_map(),
             times: VecDeque::new(),
         }
     }
@@ -36,6 +38,6 @@ impl DelayedTopics {
         }
         self.times.drain(..passed_by_all.saturating_sub(1));
         let times = self.topics.iter();
-        times.map(|(topic, (_, time))| (topic.clone(), *time)).collect()
+        times.map(|(topic, (_, time))| (topic.clone(), *time)).into_map()
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use super::REQUEST_TIMEOUT;
 use crate::{
     cluster::{self, Admin, TaskId, TopicPartition},
-    dsl::{engine::TopicRef, topology::Topology},
+    dsl::{engine::TopicRef, internal::IntoOrdered, topology::Topology},
 };
 
 /// The source and repartition topics, by full name.
@@ -45,7 +45,7 @@ pub(super) fn look_up(
 ) -> cluster::Result<Option<Layout>> {
     let plan = topology.plan().order_plan();
     let names = Vec::from_iter(topics.iter().map(|(_, topic)| topic.full_name(application_id)));
-    let counts = BTreeMap::from_iter(admin.partition_counts(&names, REQUEST_TIMEOUT)?);
+    let counts = admin.partition_counts(&names, REQUEST_TIMEOUT)?.into_map();
     let count = |topic: &TopicRef| counts.get(&topic.full_name(application_id)).copied().filter(|n| *n > 0);
     let input = |((subtopology, topic), name): (&(u32, TopicRef), String)| {
         let (name, partitions) = (Arc::<str>::from(name), count(topic)?);

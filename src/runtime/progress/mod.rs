@@ -39,7 +39,7 @@ use crate::{
     },
     dsl::{
         engine::TopicRef,
-        internal::{manifest::progress_topic, mutants::is_injected, repeats},
+        internal::{IntoOrdered, manifest::progress_topic, mutants::is_injected, repeats},
         topology::Topology,
     },
     error::{Error, ErrorKind, Result},
@@ -431,7 +431,7 @@ impl HorizonTracker {
         let done = committed
             .iter()
             .filter(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done));
-        let done: BTreeSet<_> = done.map(|o| &o.partition).collect();
+        let done: BTreeSet<_> = done.map(|o| &o.partition).into_set();
         if layout::partitions(&self.layout).all(|partition| done.contains(&partition)) {
             tracing::info!("the history has been processed");
             self.state.set_awaits_history(false);
@@ -525,12 +525,12 @@ impl HorizonTracker {
         let writers = (self.layout.iter()).filter_map(|(name, input)| Some((name.clone(), input.writers.clone()?)));
         let mut horizon = Horizon {
             time: self.time,
-            ends: sources.into_iter().zip(ends).collect(),
-            writers: writers.collect(),
+            ends: sources.into_iter().zip(ends).into_map(),
+            writers: writers.into_map(),
         };
         let split_off = |(topic, time): (&String, &i64)| Horizon {
             time: *time,
-            ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
+            ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).into_map(),
             writers: BTreeMap::new(),
         };
         let by_topic = self.by_topic.iter().map(split_off).collect();

@@ -12,7 +12,7 @@ use super::reports::Finished;
 use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition, internal::Waker},
-    dsl::internal::Stamp,
+    dsl::internal::{IntoOrdered, Stamp},
     error::Result,
     task::{
         Task,
@@ -172,7 +172,7 @@ impl SharedHorizon {
             .values()
             .flat_map(|thread| &thread.tasks)
             .copied()
-            .collect()
+            .into_set()
     }
 
     pub(super) fn position_of(&self, lane: usize) -> Stamp {
@@ -188,7 +188,11 @@ impl SharedHorizon {
     }
 
     pub(super) fn completed(&self) -> BTreeMap<TaskId, i64> {
-        BTreeMap::from_iter(self.threads().values().flat_map(|thread| &thread.completed).copied())
+        self.threads()
+            .values()
+            .flat_map(|thread| &thread.completed)
+            .copied()
+            .into_map()
     }
 
     pub(super) fn observe_unordered_time(&self, topic: &Arc<str>, time: i64) {

@@ -13,6 +13,7 @@ use super::updater::{UpdaterParts, close};
 use crate::{
     assignor::Position,
     cluster::TaskId,
+    dsl::internal::IntoOrdered,
     runtime::shared::topology::find_subtopology,
     state::internal::{StoreIndex, TaskDatabase},
 };
@@ -81,7 +82,7 @@ impl Positions {
             .on_disk
             .iter()
             .map(|(task, sum)| (*task, Position::At(*sum)))
-            .collect();
+            .into_map();
         for (runner, tasks) in &known.running {
             for task in tasks {
                 match *runner == member {

@@ -11,6 +11,7 @@ use crate::{
         Isolation,
         internal::{Consumer, ConsumerConfig, Waker},
     },
+    dsl::internal::IntoOrdered,
     error,
     runtime::shared::blueprint::Blueprint,
 };
@@ -27,7 +28,7 @@ pub(in crate::runtime) fn restore_consumer(
     let mut consumer = open("restore-consumer", Isolation::ReadCommitted)?;
     let stores = b.topology.subtopologies().iter().flat_map(|s| &s.stores);
     let tables = stores.filter_map(|store| b.topology.plan().source_table_topic(&store.spec.name));
-    let topics: BTreeSet<Arc<str>> = tables.cloned().collect();
+    let topics: BTreeSet<Arc<str>> = tables.cloned().into_set();
     if !topics.is_empty() && b.config.isolation() != Isolation::ReadCommitted {
         consumer.route(topics, open("source-restore-consumer", b.config.isolation())?);
     }

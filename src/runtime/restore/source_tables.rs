@@ -10,7 +10,10 @@ use super::updater::{OpenedTask, UpdaterParts, restore_error};
 use crate::{
     cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::{StreamsConfig, TopologyChanges},
-    dsl::topology::{StoreDefinition, Subtopology, Topology},
+    dsl::{
+        internal::IntoOrdered,
+        topology::{StoreDefinition, Subtopology, Topology},
+    },
     error::Result,
     restore::{Changelog, Replay},
     runtime::{REQUEST_TIMEOUT, io::retry::retry_if_transient, shared::preparations::incomplete_source_error},
@@ -48,7 +51,7 @@ pub(in crate::runtime) fn is_restored(store: &StoreDefinition) -> bool {
 /// Returns the source topics that serve as changelogs.
 pub(in crate::runtime) fn source_changelogs(topology: &Topology) -> BTreeSet<Arc<str>> {
     let stores = topology.subtopologies().iter().flat_map(|s| &s.stores);
-    stores.filter_map(|store| store.source_changelog.clone()).collect()
+    stores.filter_map(|store| store.source_changelog.clone()).into_set()
 }
 
 /// Warns if standby replicas are configured but cannot be assigned: the coordinator of a streams group assigns them

@@ -11,7 +11,7 @@ use std::{
 use super::session::{Bounds, Offsets, partitions_of};
 use crate::{
     cluster::{GroupDescription, OffsetToCommit, TopicPartition},
-    dsl::topology::Topology,
+    dsl::{internal::IntoOrdered, topology::Topology},
     error::{Error, Result},
     runtime::{io::manifests::StoredManifest, topics::SettingsByTopic},
     task::CommittedMetadata,
@@ -167,7 +167,10 @@ impl Facts {
 
     /// Requests the bounds of several topics together.
     pub(super) fn require_bounds<'a>(&self, topics: impl IntoIterator<Item = &'a String>) -> Known {
-        let unknown = BTreeSet::from_iter(topics.into_iter().filter(|topic| !self.bounds.0.contains(*topic)));
+        let unknown = topics
+            .into_iter()
+            .filter(|topic| !self.bounds.0.contains(*topic))
+            .into_set();
         match unknown.is_empty() {
             true => Ok(()),
             false => Err(Unknown::Bounds(unknown.into_iter().cloned().collect())),

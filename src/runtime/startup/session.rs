@@ -13,7 +13,7 @@ use crate::{
         },
     },
     config::StreamsConfig,
-    dsl::engine::RawRecord,
+    dsl::{engine::RawRecord, internal::IntoOrdered},
     error::{Error, Result},
     runtime::{
         REQUEST_TIMEOUT,
@@ -59,7 +59,7 @@ fn by_partition(offsets: Vec<OffsetToCommit>) -> Offsets {
     offsets
         .into_iter()
         .map(|offset| (offset.partition.clone(), offset))
-        .collect()
+        .into_map()
 }
 
 pub(crate) struct Session<'a> {
@@ -130,7 +130,7 @@ impl<'a> Session<'a> {
         Ok(partitions
             .into_iter()
             .zip(ranges.map(|(first, end)| first..end))
-            .collect())
+            .into_map())
     }
 
     pub(super) fn count_members(&mut self, group: &str) -> AttemptResult<usize> {
@@ -149,7 +149,7 @@ impl<'a> Session<'a> {
         Ok(existing
             .iter()
             .filter_map(|partition| offsets.remove_entry(partition))
-            .collect())
+            .into_map())
     }
 
     /// Returns whether the application's group has offsets, committed or in an open transaction.

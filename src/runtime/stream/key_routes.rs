@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::{TopicPartition, internal::RecordBatch},
     dsl::{
-        internal::{KeyRoute, changes},
+        internal::{IntoOrdered, KeyRoute, changes},
         topology::Topology,
     },
     error::{Error, ErrorKind, Result},
@@ -32,7 +32,7 @@ impl KeyRoutes {
         Self(
             stateful
                 .flat_map(|part| changes::input_routes(topology, part, id))
-                .collect(),
+                .into_map(),
         )
     }
 

@@ -19,6 +19,7 @@ use crate::{
     cluster::{self, Admin, OffsetToCommit, TopicPartition, internal::RecordBatch},
     config::{StreamsConfig, TopologyChanges},
     dsl::internal::{
+        IntoOrdered,
         manifest::{Danger, Exposure},
         repeats,
     },
@@ -55,7 +56,7 @@ impl Completeness {
         wall_ms: impl Fn() -> i64 + Send + Sync + 'static,
     ) -> Self {
         Self {
-            topics: topics.into_iter().map(|topic| (topic.name().clone(), topic)).collect(),
+            topics: topics.into_iter().map(|topic| (topic.name().clone(), topic)).into_map(),
             accepts_loss: config.topology_changes == TopologyChanges::Always,
             began_ms: wall_ms(),
             wall_ms: Box::new(wall_ms),
@@ -205,7 +206,7 @@ impl Completeness {
     pub(super) fn compacted_too_early(&self) -> BTreeSet<Arc<str>> {
         let is_exposed = |topic: &&Topic| !self.accepts_loss && !self.find(topic, Danger::Compaction).is_empty();
         let topics = self.topics.values().filter(is_exposed);
-        topics.map(|topic| topic.name().as_str().into()).collect()
+        topics.map(|topic| topic.name().as_str().into()).into_set()
     }
 
     /// Checks a read that has met an offset without a record. That is negative if the consumer cannot tell.

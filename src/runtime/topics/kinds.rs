@@ -1,14 +1,12 @@
 //! The table of internal topics: the settings of each kind, and which of them it requires.
 
-use std::collections::BTreeMap;
-
 use crate::{
     cluster::{TopicInfo, internal::TopologyDescription},
     config::StreamsConfig,
     dsl::{
         engine::InternalTopic,
         internal::{
-            HistoryPlan,
+            HistoryPlan, IntoOrdered,
             manifest::{self, Danger, Exposure},
         },
         topology::{StoreDefinition, Topology},
@@ -88,7 +86,7 @@ impl Topic {
             } => Some((store.changelog.as_ref()?.full_name(id), ms)),
             _ => None,
         };
-        let store_ms = BTreeMap::from_iter(topology.all_stores().filter_map(store_ms));
+        let store_ms = topology.all_stores().filter_map(store_ms).into_map();
         let is_exact = topology.event_time().is_exact();
         let has_clocks = is_exact || !store_ms.is_empty() || topology.plan().has_deadlines();
         let mut topics = Vec::new();

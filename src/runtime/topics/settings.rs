@@ -10,6 +10,7 @@ use super::kinds::{Configs, LAG, POLICY, RECORD_BYTES, RETENTION, RETENTION_BYTE
 use crate::{
     cluster::{Admin, ClusterError, ErrorClass, Result, internal::codes::INVALID_CONFIG},
     dsl::internal::{
+        IntoOrdered,
         manifest::{Danger, Exposure, progress_topic},
         repeats,
     },
@@ -69,7 +70,7 @@ pub(in crate::runtime) fn read(admin: &mut dyn Admin, topics: &[String]) -> Resu
     .into_iter();
     let with_settings = |name| (name, all.next().filter(|settings| !settings.get(POLICY).is_empty()));
     let progress = progress.into_iter().map(|(name, _)| (name, Some(Settings::default())));
-    Ok(existing.into_iter().map(with_settings).chain(progress).collect())
+    Ok(existing.into_iter().map(with_settings).chain(progress).into_map())
 }
 
 impl Settings {
@@ -190,7 +191,7 @@ pub(super) fn record_limit(admin: &mut dyn Admin, name: &str, topic: Option<&Top
         return Ok(limit);
     };
     let copied_bytes = limit_of(admin, &topic.originals).unwrap_or(None);
-    let found = Settings(BTreeMap::from([(RECORD_BYTES.to_owned(), bytes.to_string())]));
+    let found = Settings([(RECORD_BYTES.to_owned(), bytes.to_string())].into_map());
     let Some(raised) = found.make_room(admin, &topic.clone().copying(&topic.originals, copied_bytes))? else {
         return Ok(limit);
     };

@@ -1,5 +1,5 @@
 //! Requests a promotion or retires a version. Each is one change of the service's record, so the caller may die at any time.
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use super::{
     log::Log,
@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
+    dsl::internal::IntoOrdered,
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
@@ -193,7 +194,7 @@ pub(crate) async fn retire(timer: &Timer, cluster: &dyn Cluster, id: &str) -> Re
                 .versions
                 .iter()
                 .filter(|(id, version)| is_removed(version) && **id != service.name);
-            let by_age = BTreeSet::from_iter(removed.map(|(id, version)| (version.role_since, id.clone())));
+            let by_age = removed.map(|(id, version)| (version.role_since, id.clone())).into_set();
             for (_, id) in by_age.iter().rev().skip(REMOVED_VERSIONS) {
                 service.versions.remove(id);
             }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::internal::paths::Paths,
+    dsl::internal::{IntoOrdered, paths::Paths},
     error::Result,
     log_throttle,
     runtime::{
@@ -403,17 +403,17 @@ fn take_over(version: &mut Version, switch: &Switch) {
         Rows::Saved => (table.clone(), Rows::Recent),
         rows => (table.clone(), rows),
     };
-    version.rows = version.program.tables.iter().map(kept).collect();
+    version.rows = version.program.tables.iter().map(kept).into_map();
     let cuts = switch.plan.iter().flat_map(|plan| &plan.cuts);
     let ahead = cuts.filter(|(_, cut)| cut.written_until() > switch.clock);
     let released = |(output, cut): (&String, &Cut)| {
         let store = version.paths_to(output)?.holder.clone()?;
         Some((output.clone(), (store, cut.delayed?.released)))
     };
-    version.released = ahead.clone().filter_map(released).collect();
+    version.released = ahead.clone().filter_map(released).into_map();
     version.written_until = ahead
         .map(|(output, cut)| (output.clone(), cut.written_until()))
-        .collect();
+        .into_map();
     version.follows = None;
 }
 
@@ -435,7 +435,7 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
         for (id, version) in &mut service.versions {
             if *id == switch.from {
                 let (mut starts, tables) = (ends.clone(), switch.saved_tables.clone());
-                version.rows = tables.iter().map(|table| (table.clone(), Rows::All)).collect();
+                version.rows = tables.iter().map(|table| (table.clone(), Rows::All)).into_map();
                 starts.retain(|topic, _| version.program.sources.contains(topic));
                 version.follows = Some(Follows {
                     version: switch.to.clone(),

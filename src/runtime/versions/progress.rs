@@ -10,7 +10,7 @@ use crate::{
         OffsetToCommit, TopicPartition,
         internal::{GroupClient, GroupRequest, GroupResponse, NoopWaker},
     },
-    dsl::engine::RawRecord,
+    dsl::{engine::RawRecord, internal::IntoOrdered},
     error::Result,
     runtime::{
         REQUEST_TIMEOUT,
@@ -100,7 +100,7 @@ impl Progress {
         };
         let (_, response) = poll_to_completion(log.timer, REQUEST_TIMEOUT, poll).await?;
         let mut offsets = match response.map_err(retry_if_missing)? {
-            GroupResponse::FetchOffsets(offsets) => offsets.into_iter().map(|o| (o.partition.clone(), o)).collect(),
+            GroupResponse::FetchOffsets(offsets) => offsets.into_iter().map(|o| (o.partition.clone(), o)).into_map(),
             _ => BTreeMap::new(),
         };
         let input = |(partition, log): (TopicPartition, _)| {
@@ -116,7 +116,7 @@ impl Progress {
                 },
             )
         };
-        self.inputs = bounds.into_iter().map(input).collect();
+        self.inputs = bounds.into_iter().map(input).into_map();
         Ok(())
     }
 
@@ -226,7 +226,7 @@ impl Progress {
             let offsets = inputs.map(|(_, input)| input.read()).collect();
             (topic, offsets)
         };
-        self.program(log).sources.into_iter().map(of_topic).collect()
+        self.program(log).sources.into_iter().map(of_topic).into_map()
     }
 
     pub(super) fn journal_ends(&self, log: &mut Log<'_>) -> AttemptResult<SourceOffsets> {

@@ -1,9 +1,5 @@
 //! Gives the new version the replies that callers have got, so that a retry gets its first reply from any version.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use super::{
     comparison::Comparison,
@@ -14,7 +10,10 @@ use super::{
 };
 use crate::{
     dsl::{
-        internal::request_headers::{adopted_token, has_result, is_reply},
+        internal::{
+            IntoOrdered,
+            request_headers::{adopted_token, has_result, is_reply},
+        },
         topology::Topology,
     },
     runtime::io::{retry::AttemptResult, scan::Ranges, writer::SourceRecord},
@@ -109,7 +108,7 @@ impl Replies {
     pub(super) async fn read_unstored(&mut self, log: &Log<'_>, unread: Ranges) -> AttemptResult {
         for stores in &mut self.stores {
             let tokens = stores.ids.keys().filter_map(|id| id.value(OLD).map(<[u8]>::to_vec));
-            let mut open = BTreeSet::from_iter(tokens.filter(|token| stores.first_reply(token).is_none()));
+            let mut open = tokens.filter(|token| stores.first_reply(token).is_none()).into_set();
             log.scan(unread.clone(), |partition, record| {
                 if let Some((token, row)) = record.key.zip(record.value.and_then(unstamped))
                     && is_reply(row)

@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::plan::{Finding, Plan, Verdict};
 pub use crate::task::order::version::versions_topic;
 use crate::{
-    dsl::internal::paths::{OutputPaths, Paths},
+    dsl::internal::{
+        IntoOrdered,
+        paths::{OutputPaths, Paths},
+    },
     error::{Error, ErrorKind},
     task::order::version::{Instruction, SourceOffsets, Step},
 };
@@ -102,7 +105,7 @@ impl Version {
             |output: &String| (next.paths.as_ref()).is_some_and(|paths| !paths.outputs.contains_key(output));
         (self.dropped.clone().into_iter().chain(released))
             .filter(|(output, _)| is_dropped(output))
-            .collect()
+            .into_map()
     }
 
     pub(in crate::runtime) fn has_been_live(&self) -> bool {
@@ -393,7 +396,7 @@ impl Service {
             // Updates are never withheld. Their version only passes the clock on to its successor.
             written_until: (version.written_until.clone().into_iter())
                 .filter(|(output, _)| version.paths_to(output).is_none_or(|paths| !paths.holds.is_empty()))
-                .collect(),
+                .into_map(),
             released: version.released.clone(),
             tombstone_journals: version.tombstone_journals.iter().cloned().collect(),
             stateless_sources: sources

@@ -1,9 +1,6 @@
 //! Compares the pending timers of two versions, whose delays no topology declares. A timer that is pending in only one of
 //! them at the switch fires in both versions or in neither. One with different due times may stand for different records.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-};
+use std::{collections::BTreeMap, rc::Rc};
 
 use super::{
     comparison::Comparison,
@@ -13,7 +10,10 @@ use super::{
     scratch::Space,
     service::{InDoubt, Service, Switch},
 };
-use crate::runtime::io::{retry::AttemptResult, writer::SourceRecord};
+use crate::{
+    dsl::internal::IntoOrdered,
+    runtime::io::{retry::AttemptResult, writer::SourceRecord},
+};
 
 /// The changelogs of a timer store in the old and in the new version.
 type Pair = [String; 2];
@@ -64,7 +64,11 @@ fn due_time(record: &Option<SourceRecord>) -> Option<i64> {
 
 impl Timers {
     pub(super) async fn read(&mut self, log: &mut Log<'_>, switch: &Switch, space: &Rc<Space>) -> AttemptResult {
-        for pair in BTreeSet::from_iter(stores(&log.service, switch).into_iter().map(|(_, pair)| pair)) {
+        for pair in stores(&log.service, switch)
+            .into_iter()
+            .map(|(_, pair)| pair)
+            .into_set()
+        {
             let comparison = (self.0.entry(pair.clone())).or_insert_with(|| Comparison::new(space, pair));
             let differs = |timer: &Key<2>| due_time(&timer.records[0]) != due_time(&timer.records[1]);
             comparison.read_on(log, differs).await?;

@@ -9,7 +9,10 @@ use futures::future::select_ok;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{CheckResult, TIMEOUT, call, check_description, failed, require, violation, with_timeout};
-use crate::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, Recovery, Source, SourceReader};
+use crate::{
+    connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, Recovery, Source, SourceReader},
+    dsl::internal::IntoOrdered,
+};
 
 const WAIT: Duration = Duration::from_millis(100);
 const SMALL: Limit = Limit {
@@ -60,7 +63,7 @@ pub async fn check_unordered_source(
 async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnMut(Vec<String>)) -> CheckResult {
     check_description(&source.describe())?;
     let names = call("splits", source.splits()).await?;
-    let distinct: BTreeSet<_> = names.iter().collect();
+    let distinct: BTreeSet<_> = names.iter().into_set();
     let observed = format!("they are {names:?}");
     require(!names.is_empty() && distinct.len() == names.len(), "splits", &observed)?;
     let mut run = Run {
@@ -72,7 +75,7 @@ async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnM
     publish(run.ledger.next_values(40)).await;
     let again = call("splits", source.splits()).await?;
     let observed = format!("{observed}, then {again:?}");
-    require(again.iter().collect::<BTreeSet<_>>() == distinct, "splits", observed)?;
+    require(again.iter().into_set() == distinct, "splits", observed)?;
     for name in &names {
         run.splits.push(Split::open(source, name.clone(), None).await?);
     }

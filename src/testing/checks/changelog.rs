@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::end_state::ChangelogEntry;
+use crate::dsl::internal::IntoOrdered;
 
 type Row = (Box<[u8]>, Box<[u8]>);
 
@@ -21,7 +22,7 @@ pub(super) struct ConcurrentWrites<'a> {
 /// Describes the first wrong row, if any.
 pub(super) fn difference(rows: &[Row], expected: &[Row], concurrent: Option<&ConcurrentWrites<'_>>) -> Option<String> {
     let (found, wanted) = (by_key(rows), by_key(expected));
-    let keys: BTreeSet<&[u8]> = found.keys().chain(wanted.keys()).copied().collect();
+    let keys: BTreeSet<&[u8]> = found.keys().chain(wanted.keys()).copied().into_set();
     let is_wrong_row = |key: &&[u8]| {
         let row = found.get(key).copied();
         row != wanted.get(key).copied() && !concurrent.is_some_and(|r| r.explain(key, row))
@@ -41,7 +42,7 @@ pub(super) fn difference(rows: &[Row], expected: &[Row], concurrent: Option<&Con
 }
 
 fn by_key(rows: &[Row]) -> BTreeMap<&[u8], &[u8]> {
-    rows.iter().map(|(key, value)| (&**key, &**value)).collect()
+    rows.iter().map(|(key, value)| (&**key, &**value)).into_map()
 }
 
 impl ConcurrentWrites<'_> {

@@ -24,7 +24,7 @@ use crate::{
         internal::{Consumer, ConsumerConfig, Fetched, NoopWaker},
         memory::MemoryCluster,
     },
-    dsl::engine::TopicRef,
+    dsl::{engine::TopicRef, internal::IntoOrdered},
     runtime::shared::topology::repartition_topics,
     task::{
         held_records, next_due_time,
@@ -128,9 +128,9 @@ impl Checker {
     /// Describes each end offset and committed offset as text, so that comparing two results reveals any write.
     pub(super) fn describe_offsets(&mut self) -> CheckResult<BTreeSet<String>> {
         let offsets = self.cluster.committed_offsets(&self.application_id).into_iter();
-        let mut written = BTreeSet::from_iter(
-            offsets.map(|offset| format!("the offset {} of {:?}", offset.offset, offset.partition)),
-        );
+        let mut written = offsets
+            .map(|offset| format!("the offset {} of {:?}", offset.offset, offset.partition))
+            .into_set();
         // The last report of a stopped instance may still be in flight.
         let progress = crate::dsl::internal::manifest::progress_topic("");
         for topic in self

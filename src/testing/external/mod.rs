@@ -21,7 +21,7 @@ use super::{
 use crate::{
     cluster::{self, Cluster, memory::MemoryCluster},
     connect::{ConnectError, SinkOptions, SourceOptions},
-    dsl::internal::{HistoryPlan, calls::Spawn},
+    dsl::internal::{HistoryPlan, IntoOrdered, calls::Spawn},
     runtime::connectors::DeclaredConnectors,
 };
 
@@ -88,7 +88,7 @@ impl External {
         cluster.create_topic(DEAD_LETTERS, 1, &[])?;
         let targets = adapters.outputs.iter();
         Ok(Self(Arc::new(Mutex::new(Systems {
-            targets: (targets.map(|topic| (topic.clone(), target::Target::draw(&mut random)))).collect(),
+            targets: (targets.map(|topic| (topic.clone(), target::Target::draw(&mut random)))).into_map(),
             failure_per_mille: random.pick(&[0, 5, 20, 60]).copied().unwrap_or(0),
             random,
             happened: EventCounts::new(),

@@ -17,7 +17,7 @@ const LAYER_ORDERS: [(&str, &str); 7] = [
     ),
     (
         "dsl/src/",
-        "internal testing driver grouped operators options table stream processor store topology engine serde window fnv mutants",
+        "internal testing driver grouped operators options table stream processor store topology engine serde window fnv ordered mutants",
     ),
     (
         "state/src/",

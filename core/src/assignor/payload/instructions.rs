@@ -6,7 +6,10 @@ use super::{
     bytes::{Reader, Writer},
     envelope,
 };
-use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
+use crate::{
+    cluster::{QueryEndpoint, TaskId, TopicPartition},
+    dsl::internal::IntoOrdered,
+};
 
 /// The bytes that precede the group status, which Millstream appends to the `AssignmentInfo` of Kafka Streams.
 const STATUS_PREFIX: [u8; 4] = *b"mill";
@@ -138,7 +141,7 @@ fn write_endpoints(writer: &mut Writer, endpoints: &[QueryEndpoint]) -> Result<(
 
 fn read_endpoints(reader: &mut Reader<'_>) -> Result<Vec<QueryEndpoint>> {
     let topics = reader.list(|r| Ok((r.i32()?, Arc::from(r.short_text()?))))?;
-    let topics: BTreeMap<i32, Arc<str>> = topics.into_iter().collect();
+    let topics: BTreeMap<i32, Arc<str>> = topics.into_iter().into_map();
     let mut endpoints = BTreeMap::<(String, i32), QueryEndpoint>::new();
     for is_active in [true, false] {
         let hosts = reader.list(|r| {

@@ -5,12 +5,12 @@
 //! The task inherits the highest value of each clock, so that no closed window reopens. It inherits the lowest emit
 //! position, so that no result is lost. Additional entries record which rows the other predecessors already emitted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::{
     cluster::OffsetToCommit,
     dsl::internal::{
-        Marks,
+        IntoOrdered, Marks,
         moves::{CoupledClock, Growth, Obstacle},
     },
     task::format::{
@@ -93,7 +93,7 @@ impl<'a> Succession<'a> {
             let position =
                 |(n, task): (&i32, &OperatorValues)| Some((*n, CommittedMetadata::value_of(&task.named, store)?));
             let positions: Vec<_> = self.tasks.iter().filter_map(position).collect();
-            if positions.iter().map(|(_, time)| time).collect::<BTreeSet<_>>().len() > 1 {
+            if positions.iter().map(|(_, time)| time).into_set().len() > 1 {
                 named.extend(Marks::inherited_positions(store, self.growth.old, &positions));
             }
         }

@@ -1,13 +1,13 @@
 //! The entries of the offset metadata that code outside a running task reads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{CommittedMetadata, Lineage, LogPosition, metadata::OffsetMetadata};
 use crate::{
     cluster::{OffsetToCommit, TopicPartition},
     dsl::{
         engine::OffsetReset,
-        internal::{SourceIndex, TaskGraph},
+        internal::{IntoOrdered, SourceIndex, TaskGraph},
     },
 };
 
@@ -93,12 +93,7 @@ pub fn held_records(offsets: &[OffsetToCommit]) -> u64 {
         let held = OffsetMetadata::decode(&offset.metadata).work.held?;
         Some(((held.subtopology, offset.partition.partition), held.records))
     };
-    offsets
-        .iter()
-        .filter_map(task_and_held_count)
-        .collect::<BTreeMap<_, _>>()
-        .values()
-        .sum()
+    offsets.iter().filter_map(task_and_held_count).into_map().values().sum()
 }
 
 /// The stores whose changelogs have records, according to the offset metadata.

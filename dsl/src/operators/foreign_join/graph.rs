@@ -7,6 +7,7 @@ use crate::{
     engine::{KeyReuse, backfill::TableRole, partition_of_hash, port, table_port},
     operators::{prefixed_keys::PrefixedKeys, returns::add_return_topic, table_source::result_rows},
     options::{Materialized, TableJoined},
+    ordered::IntoOrdered,
     serde::{CheckedSerde, Checks, OptionSerde, SharedSerde, read},
     stream::{Partitioner, SinkOptions, TimestampExtractor, factory, sink_factory, source_factory},
     table::{
@@ -531,7 +532,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let names = Names::new(&mut builder, joined.name.name());
         let result = names.result.clone();
         let store = materialized.store_name(&mut builder, "KTABLE-FK-JOIN-OUTPUT-");
-        let sources: BTreeSet<_> = self.sources.iter().chain([&names.response_source]).cloned().collect();
+        let sources: BTreeSet<_> = self.sources.iter().chain([&names.response_source]).cloned().into_set();
         // The result needs a serde only if it is materialized.
         let has_format =
             materialized.name.is_some() || materialized.value.is_some() || builder.default_serde::<VR>().is_some();

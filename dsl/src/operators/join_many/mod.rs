@@ -30,6 +30,7 @@ use crate::{
     engine::{AnyPort, BoxError, ProcessError, port},
     operators::requests::Hop,
     options::Joined,
+    ordered::IntoOrdered,
     serde::{BytesSerde, OptionSerde, SharedSerde},
     store::composite::operator_store,
     stream::{KStream, factory, source_factory_without_key_bytes},
@@ -156,7 +157,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             name,
             key_serde,
             value_serde: None,
-            sources: Arc::new(BTreeSet::from(sources)),
+            sources: Arc::new(sources.into_set()),
             repartition_required: false,
             has_computed_keys: false,
         }

@@ -8,6 +8,7 @@ use super::{
     layout::Plan,
     rows::{Result, RollingError},
 };
+use crate::ordered::IntoOrdered;
 
 pub(super) const KEY: &[u8] = &[0];
 /// The retention is stored under this key in the map of features, so that earlier versions can still parse the row.
@@ -54,7 +55,7 @@ impl Catalog {
         let features = plan.features().map(|(input, horizon)| plan.feature_id(input, horizon));
         let added: BTreeMap<_, _> = features
             .filter_map(|id| Some((id.clone(), *self.added.get(&id)?)))
-            .collect();
+            .into_map();
         Self {
             generation: self.generation.wrapping_add(u64::from(added != self.added)),
             inputs: self

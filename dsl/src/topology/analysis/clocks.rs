@@ -7,10 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream_state::StoreKind;
 
 use super::{flow::EventTimeFlow, time_flow::TimeFlow};
-use crate::topology::{
-    Nodes, OrderPlan, Subtopology, TopicRef, TopologyWriter,
-    node::{is_window_suppression, operator_parts, reachable_from, store_users, timing},
-    operator::{State, Time},
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        Nodes, OrderPlan, Subtopology, TopicRef, TopologyWriter,
+        node::{is_window_suppression, operator_parts, reachable_from, store_users, timing},
+        operator::{State, Time},
+    },
 };
 
 /// How time reaches one operator.
@@ -29,7 +32,7 @@ pub(super) type ClockPlan = BTreeMap<usize, NodeClock>;
 fn lanes(nodes: &Nodes, flows: &[EventTimeFlow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
     let sources = operator_parts(nodes, index).flat_map(|part| &flows[part].sources);
     let topics = sources.flat_map(|source| nodes[*source].source_topics());
-    topics.filter_map(|topic| order.lane_of(topic)).collect()
+    topics.filter_map(|topic| order.lane_of(topic)).into_set()
 }
 
 /// Returns the nodes whose records can be arbitrarily far behind the clock.
@@ -88,7 +91,7 @@ pub(super) fn plan(
         let is_attached = operator_parts(nodes, index).all(|part| !detached_from_clock.contains(&part));
         (is_attached || (writer.event_time.exact && !has_due_work && lag_ms > 0)).then_some((index, clock))
     };
-    (0..nodes.len()).filter_map(clock).collect()
+    (0..nodes.len()).filter_map(clock).into_map()
 }
 
 /// Extends retention to cover the rows that an operator can still need.

@@ -4,13 +4,16 @@
 //! downstream must lag by the same delay, or those records would be late.
 use std::collections::BTreeSet;
 
-use crate::topology::{
-    Nodes, TopologyWriter,
-    node::{
-        NodeKind, async_settings, clock_users, dependents, parents, reachable, store_owner, timing, topic_readers,
-        topic_writers,
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        Nodes, TopologyWriter,
+        node::{
+            NodeKind, async_settings, clock_users, dependents, parents, reachable, store_owner, timing, topic_readers,
+            topic_writers,
+        },
+        operator::{Output, Span, Time, TopicKind},
     },
-    operator::{Output, Span, Time, TopicKind},
 };
 
 /// The properties of the records that reach a node. All sets have node indices.
@@ -148,14 +151,14 @@ impl Times<'_> {
             // Store a provisional flow first. If this topic is part of a cycle, the recursion then ends here.
             self.known[index] = Some(EventTimeFlow {
                 sources: [index].into(),
-                self_written_sources: (!flow.closes_cycle).then_some(index).into_iter().collect(),
+                self_written_sources: (!flow.closes_cycle).then_some(index).into_iter().into_set(),
                 ..EventTimeFlow::default()
             });
             let writers = node
                 .source_topics()
                 .iter()
                 .flat_map(|topic| topic_writers(nodes, topic));
-            Vec::from_iter(BTreeSet::from_iter(writers))
+            Vec::from_iter(writers.into_set())
         } else {
             let parents = clock_users(nodes, index).flat_map(|part| nodes[part].parents.clone());
             parents.filter(|parent| *parent < index).collect()

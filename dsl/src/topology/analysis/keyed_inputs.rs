@@ -2,12 +2,14 @@
 //!
 //! Joins declare their co-partitioned topics to the streams group. Other operators cannot do that, because an existing
 //! group rejects a member that declares additional requirements. Their topics are checked at start-up instead.
-use std::collections::BTreeSet;
 
-use crate::topology::{
-    InternalTopic, Risk, TopicRef, TopologyWriter,
-    node::{ancestors, operator_parts, same_topic, store_owner, store_users, topics_read},
-    operator::{Partitions, State},
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        InternalTopic, Risk, TopicRef, TopologyWriter,
+        node::{ancestors, operator_parts, same_topic, store_owner, store_users, topics_read},
+        operator::{Partitions, State},
+    },
 };
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
@@ -50,7 +52,7 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
         let upstream = operator_parts(nodes, index)
             .chain(processors)
             .flat_map(|part| ancestors(nodes, part));
-        let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
+        let topics = topics_read(nodes, upstream.into_set());
         let is_required = nodes[index].operator.partitions == Partitions::Reject;
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
         if topics.len() > 1 && !found.iter().any(is_known) {
@@ -66,7 +68,7 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
     let orders_output = writer.event_time.exact && !writer.accepted.contains(&Risk::OutputOrder);
     for sink in (0..nodes.len()).filter(|n| orders_output && writer.is_output(&nodes[*n])) {
         let upstream = same_topic(nodes, sink).flat_map(|n| ancestors(nodes, n));
-        let topics = topics_read(nodes, BTreeSet::from_iter(upstream));
+        let topics = topics_read(nodes, upstream.into_set());
         if topics.len() > 1 && !found.iter().any(|known| known.is_sink && known.topics == topics) {
             found.push(KeyedInputs {
                 operator: writer.name_with_location(sink),

@@ -11,12 +11,15 @@ use std::{
 };
 
 use super::time_flow::TimeFlow;
-use crate::topology::{
-    Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter, WrittenBy,
-    derivation::senders,
-    group::groups,
-    node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
-    operator::{Output, Time, Values},
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter, WrittenBy,
+        derivation::senders,
+        group::groups,
+        node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
+        operator::{Output, Time, Values},
+    },
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
@@ -272,7 +275,7 @@ pub(super) fn plan(
     for feeds in feeds.chunk_by(|a, b| a.1 == b.1) {
         let topic = &sources[feeds[0].1].topics[0];
         let feeders = || feeds.iter().map(|(from, _)| (&sources[*from], &labels[*from]));
-        let lanes: BTreeSet<usize> = feeders().map(|(_, label)| lane_of[label]).collect();
+        let lanes: BTreeSet<usize> = feeders().map(|(_, label)| lane_of[label]).into_set();
         // Lanes that share a store can update the same row. They form one writer, so that the updates stay in order.
         let share_state = feeders().any(|(a, x)| feeders().any(|(b, y)| x != y && a.shared_store(b).is_some()));
         let groups: Vec<Vec<usize>> = match share_state {
@@ -341,8 +344,8 @@ fn sources_to_order<'a>(writer: &'a TopologyWriter, groups: &[Vec<usize>], time:
                 .iter()
                 .flat_map(|n| nodes[*n].current_stores())
                 .cloned()
-                .collect(),
-            fed: sinks.flat_map(|topic| topic_readers(nodes, topic)).collect(),
+                .into_set(),
+            fed: sinks.flat_map(|topic| topic_readers(nodes, topic)).into_set(),
             nodes: downstream,
         })
     };

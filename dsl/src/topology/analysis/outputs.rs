@@ -7,6 +7,7 @@ use std::{
 use super::ordering::after_cache;
 use crate::{
     engine::mutants::is_injected,
+    ordered::IntoOrdered,
     topology::{
         TopicKind, TopicRef, TopologyPlan,
         node::{children, dependents, reachable_from, topic_readers, with_reachable},
@@ -31,10 +32,16 @@ impl TopologyPlan<'_> {
     /// Returns the plan of each output topic. `None` stands for the topics that are chosen per record, which may be any.
     pub fn output_plans(self) -> BTreeMap<Option<Arc<str>>, OutputPlan> {
         let (nodes, mut plans) = (&self.0.inner.nodes, BTreeMap::<_, OutputPlan>::new());
-        let cached = BTreeSet::from_iter(self.0.inner.stores.iter().flat_map(|store| after_cache(nodes, store)));
+        let cached = self
+            .0
+            .inner
+            .stores
+            .iter()
+            .flat_map(|store| after_cache(nodes, store))
+            .into_set();
         let unobserved = Some(TopicKind::Responses { is_observed: false });
         let joins = (0..nodes.len()).filter(|n| nodes[*n].topic_kind() == unobserved);
-        let joined = BTreeSet::from_iter(joins.flat_map(|n| reachable_from(nodes, n)));
+        let joined = joins.flat_map(|n| reachable_from(nodes, n)).into_set();
         for part in self.0.subtopologies().iter().filter(|_| self.0.event_time().is_exact()) {
             for n in part.nodes.iter().filter(|n| nodes[**n].is_sink()) {
                 let topic = match nodes[*n].sink_topic() {

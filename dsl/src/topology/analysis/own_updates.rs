@@ -4,9 +4,14 @@
 //! the topics in their lane decides in the first case, and that of the fork's children in the second.
 use std::collections::BTreeSet;
 
-use crate::topology::{
-    Nodes, OrderPlan, TopicRef, TopologyWriter,
-    node::{depth_first_upstream, operator_parts, parents, store_owner, topic_readers, with_reachable, with_upstream},
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        Nodes, OrderPlan, TopicRef, TopologyWriter,
+        node::{
+            depth_first_upstream, operator_parts, parents, store_owner, topic_readers, with_reachable, with_upstream,
+        },
+    },
 };
 
 /// Whether a join sees the updates of its table that the same input record causes.
@@ -40,7 +45,9 @@ impl Paths {
         let related = |own: &[usize], other: &[usize]| {
             let causes = with_reachable(other.to_vec(), |n| parents(nodes, n));
             let in_task = depth_first_upstream(nodes, own.to_vec()).into_iter();
-            BTreeSet::from_iter(in_task.filter(|n| !with_upstream(nodes, *n).is_disjoint(&causes)))
+            in_task
+                .filter(|n| !with_upstream(nodes, *n).is_disjoint(&causes))
+                .into_set()
         };
         Self {
             lookups: related(&[lookup], &writers),
@@ -78,7 +85,7 @@ impl Paths {
         }
         // Records of different source topics never have the same cause.
         let reader = |topic: &TopicRef| topic_readers(nodes, topic).find(|_| matches!(topic, TopicRef::Internal(_)));
-        for lane in BTreeSet::from_iter(self.lookups.iter().filter_map(|n| lanes[*n])) {
+        for lane in self.lookups.iter().filter_map(|n| lanes[*n]).into_set() {
             was_in_order &= self.arrange(own, &mut order.lanes[lane].topics, reader);
         }
         was_in_order

@@ -3,14 +3,16 @@
 //! The time is committed as a mark, a named number in the offset metadata. If the operator is downstream of a new
 //! repartition topic, the operator's task is new too, and cannot know that time. Each upstream task therefore commits
 //! the mark as well, and the new task reads it from their offsets.
-use std::collections::BTreeSet;
 
 use super::backfill::time_read_from;
-use crate::engine::{TaskGraph, marks::Mark};
 use crate::topology::{
     Subtopology, TopicRef, Topology,
     node::{topics_read, with_upstream},
     operator::State,
+};
+use crate::{
+    engine::{TaskGraph, marks::Mark},
+    ordered::IntoOrdered,
 };
 
 /// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
@@ -25,7 +27,7 @@ pub fn mark_added_features(
     committed: Committed<'_>,
 ) {
     let marks = &graph.context.marks;
-    let (committed_marks, members) = (marks.take(Mark::AddedAt), BTreeSet::from_iter(&subtopology.nodes));
+    let (committed_marks, members) = (marks.take(Mark::AddedAt), (&subtopology.nodes).into_set());
     let nodes = &topology.inner.nodes;
     for (index, node) in nodes
         .iter()

@@ -11,14 +11,17 @@ use std::{
     sync::Arc,
 };
 
-use crate::engine::{
-    ProcessError, ProcessErrorKind, TaskGraph,
-    backfill::{BackfillJob, DONE, Route, SwitchPosition, TablePart, TableRole},
-    marks::Mark,
-};
 use crate::topology::{
     TopicRef, Topology, TopologyData,
     node::{ancestors, internal_sink, store_users, topic_readers, topics_read},
+};
+use crate::{
+    engine::{
+        ProcessError, ProcessErrorKind, TaskGraph,
+        backfill::{BackfillJob, DONE, Route, SwitchPosition, TablePart, TableRole},
+        marks::Mark,
+    },
+    ordered::IntoOrdered,
 };
 
 const REBUILD_HINT: &str = "rebuild the state with `millstream reset` or a new application ID";
@@ -209,7 +212,7 @@ impl Planner<'_> {
         let nodes = &self.data.nodes;
         let branching = path.iter().take(path.len() - usize::from(forwards));
         let others = branching.flat_map(|n| &nodes[*n].children).chain(self.targets.keys());
-        let mut positions: BTreeMap<_, _> = others.map(|n| (*n, SwitchPosition::Closed)).collect();
+        let mut positions: BTreeMap<_, _> = others.map(|n| (*n, SwitchPosition::Closed)).into_map();
         positions.extend(path.iter().map(|n| (*n, SwitchPosition::OnPath)));
         let switch = |(n, position): (usize, SwitchPosition)| (self.graph.context.shared(&nodes[n].name), position);
         Route {
@@ -221,7 +224,7 @@ impl Planner<'_> {
     fn plan_job(&mut self, index: usize, ids: &[String]) -> Result<Option<BackfillJob>, Failure> {
         let role = &self.parts[index].role;
         let is_new = matches!(role, TableRole::Consumer { id, is_new: true } if !self.has_rows_in(id));
-        let marks = BTreeSet::from_iter(ids.iter().map(|id| self.committed_progress_of(id, is_new)));
+        let marks = ids.iter().map(|id| self.committed_progress_of(id, is_new)).into_set();
         let Some(progress) = marks.first().copied().filter(|progress| *progress != Some(DONE)) else {
             return Ok(None);
         };

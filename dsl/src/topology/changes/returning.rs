@@ -8,11 +8,14 @@ use super::{
     backfill::{emitted_id, targets},
     dry_run::build_empty_task,
 };
-use crate::engine::{
-    backfill::{DONE, TableRole},
-    marks::Mark,
-};
 use crate::topology::{Topology, operator::State};
+use crate::{
+    engine::{
+        backfill::{DONE, TableRole},
+        marks::Mark,
+    },
+    ordered::IntoOrdered,
+};
 
 /// Entries of offset metadata that must not be used.
 pub struct OutdatedEntries {
@@ -58,7 +61,7 @@ pub fn outdated_entries(topology: &Topology, stores: &[&str], with_joins: bool) 
             .iter()
             .map(|id| Mark::BackfillProgress.name(id))
             .chain(added_at_marks)
-            .collect(),
+            .into_set(),
         clocks: rolling
             .flat_map(|node| &node.stores)
             .map(|store| format!("{store}/0"))

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use super::Plan;
 use crate::{
     engine::exact::RefusedTopic,
+    ordered::IntoOrdered,
     topology::{
         Hazard, Risk, TopicKind, TopicRef,
         node::{ancestors, async_settings, is_internal, parents, parents_in_task, same_topic},
@@ -27,7 +28,7 @@ fn lanes_of(plan: &Plan<'_>, sources: impl IntoIterator<Item = usize>) -> Inputs
     sources
         .filter(|n| !plan.nodes[*n].source_topics().is_empty())
         .map(|n| plan.lanes[n].ok_or(n))
-        .collect()
+        .into_set()
 }
 
 /// Returns the sources that a node would have without the topics that `search.rs` adds.
@@ -40,7 +41,7 @@ fn declared_sources(plan: &Plan<'_>, index: usize) -> BTreeSet<usize> {
         };
         senders.into_iter().flat_map(|n| declared_sources(plan, n)).collect()
     };
-    plan.flows[index].inputs.iter().flat_map(declared).collect()
+    plan.flows[index].inputs.iter().flat_map(declared).into_set()
 }
 
 /// Whether the program itself gives two sinks inputs that do not wait for each other.
@@ -55,7 +56,7 @@ fn calls(plan: &Plan<'_>, sink: usize) -> impl Iterator<Item = usize> {
 
 /// Unlike [`inputs`], includes the responses of foreign-key joins.
 fn all_lanes(plan: &Plan<'_>, sink: usize) -> BTreeSet<Option<usize>> {
-    plan.flows[sink].inputs.iter().map(|n| plan.lanes[*n]).collect()
+    plan.flows[sink].inputs.iter().map(|n| plan.lanes[*n]).into_set()
 }
 
 /// Checks whether records reach the topic of a sink from inputs that do not wait for each other.

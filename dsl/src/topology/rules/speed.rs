@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use millstream_state::StoreKind;
 
 use super::Plan;
-use crate::topology::{
-    Hazard, Risk, TopicKind,
-    node::{clock_users, operator_parts, parents, same_topic, store_owner, timing, with_reachable},
-    operator::{Order, Span, Updates},
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        Hazard, Risk, TopicKind,
+        node::{clock_users, operator_parts, parents, same_topic, store_owner, timing, with_reachable},
+        operator::{Order, Span, Updates},
+    },
 };
 
 /// Without ordering, the tasks that write a repartition topic race each other.
@@ -38,7 +41,10 @@ pub(super) fn unsettled_updates(plan: &Plan<'_>, source: usize) -> Option<Hazard
     };
     let mut required = order_sensitive_after(plan, source);
     let reached = plan.reached_by(|flow| is_exact && flow.unsettled_records.contains(&source));
-    let mut observers = BTreeSet::from_iter(reached.filter(|n| nodes[*n].observes_updates()).chain(required.clone()));
+    let mut observers = reached
+        .filter(|n| nodes[*n].observes_updates())
+        .chain(required.clone())
+        .into_set();
     required.extend(
         (observers.iter()).filter(|n| nodes[**n].operator.updates != Updates::Observed || nodes[**n].has_state()),
     );
@@ -89,7 +95,7 @@ fn race(plan: &Plan<'_>, responses: usize, observers: &BTreeSet<usize>) -> Optio
     let relevant = with_reachable(Vec::from_iter(observers.iter().copied()), causes);
     let other_input = |own: usize| {
         let reached = relevant.iter().filter(|n| plan.flows[**n].inputs.contains(&own));
-        let stores = BTreeSet::from_iter(reached.clone().flat_map(|n| nodes[*n].current_stores()));
+        let stores = reached.clone().flat_map(|n| nodes[*n].current_stores()).into_set();
         let users =
             (relevant.iter()).filter(|n| nodes[**n].current_stores().iter().any(|store| stores.contains(store)));
         let mut inputs = reached.chain(users).flat_map(|n| &plan.flows[*n].inputs);
@@ -107,7 +113,7 @@ fn race(plan: &Plan<'_>, responses: usize, observers: &BTreeSet<usize>) -> Optio
 fn order_sensitive_after(plan: &Plan<'_>, source: usize) -> BTreeSet<usize> {
     let affected = plan.reached_by(|flow| flow.repartitions.contains(&source));
     let sensitive = affected.filter(|n| !plan.nodes[*n].stores.is_empty() && is_order_sensitive(plan, *n));
-    sensitive.filter_map(|n| clock_users(plan.nodes, n).next()).collect()
+    sensitive.filter_map(|n| clock_users(plan.nodes, n).next()).into_set()
 }
 
 fn is_order_sensitive(plan: &Plan<'_>, index: usize) -> bool {

@@ -3,10 +3,7 @@
 //! When `finish` succeeds, it writes a report that says so. The `finish` of an application with `written_by` waits for that
 //! report. It holds only until an instance starts or input follows, so it has the end offsets of every source topic further up the chain.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +18,11 @@ use crate::{
         internal::{ProducerConfig, Step},
     },
     config::StreamsConfig,
-    dsl::{engine::TopicRef, internal::OutputPlan, topology::Topology},
+    dsl::{
+        engine::TopicRef,
+        internal::{IntoOrdered, OutputPlan},
+        topology::Topology,
+    },
     runtime::{
         io::wake::{Park, ThreadWaker},
         topics::{self, Topic},
@@ -90,7 +91,7 @@ impl Chain {
     /// Returns the combined reports of the applications that `written_by` names, or what one of them lacks.
     pub(crate) fn writers(&self, admin: &mut dyn Admin) -> Result<std::result::Result<Finished, String>> {
         let mut all = Finished::default();
-        for name in BTreeSet::from_iter(self.topology.plan().order_plan().written_by.values()) {
+        for name in self.topology.plan().order_plan().written_by.values().into_set() {
             let Some(finished) = self.horizon.finished(name) else {
                 return Ok(Err(format!(
                     "{name} has not finished since its last start, or does not write the topic"
@@ -130,13 +131,13 @@ impl Chain {
             let parts = (self.topology.subtopologies().iter()).filter(|part| plan.subtopologies.contains(&part.id));
             let unordered = (parts.flat_map(|part| &part.sources))
                 .filter(|topic| self.topology.plan().order_plan().lane_of(topic).is_none());
-            let unordered = BTreeSet::from_iter(unordered.map(TopicRef::name));
+            let unordered = unordered.map(TopicRef::name).into_set();
             let own = times.partitions.iter().filter(|(topic, _)| unordered.contains(topic));
             (own.map(|(_, time)| *time))
                 .filter(|time| time.saturating_sub(times.wall_ms) <= MAX_AHEAD_MS)
                 .fold(times.clock_ms, i64::max)
         };
-        Ok(keys.into_iter().zip(plans.values().map(time_of)).collect())
+        Ok(keys.into_iter().zip(plans.values().map(time_of)).into_map())
     }
 
     /// Writes the report, which the instance then repeats. It creates the progress topic, because the next application may
@@ -178,7 +179,7 @@ fn end_sums(admin: &mut dyn Admin, topics: Vec<String>, isolation: Isolation) ->
     let keys = report::keys(admin, &mut None, &topics)?;
     let partitions = admin.partitions(&topics, REQUEST_TIMEOUT)?;
     let bounds = admin.offsets(&partitions, isolation, REQUEST_TIMEOUT)?;
-    let mut sums = BTreeMap::from_iter(topics.into_iter().zip(keys.into_iter().map(|key| (key, 0))));
+    let mut sums = topics.into_iter().zip(keys.into_iter().map(|key| (key, 0))).into_map();
     for (partition, (_, end)) in partitions.iter().zip(bounds) {
         sums.entry(partition.topic.to_string()).or_default().1 += end;
     }

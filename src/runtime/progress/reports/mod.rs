@@ -30,7 +30,7 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Admin, ClusterError, OffsetToCommit, Result, TopicPartition, internal::Waker},
-    dsl::internal::{Stamp, manifest::progress_topic, mutants::is_injected},
+    dsl::internal::{IntoOrdered, Stamp, manifest::progress_topic, mutants::is_injected},
     runtime::{io::retry::AUTHORIZATION_ERRORS, shared::blueprint::Blueprint},
     task::order::{MarkerTargets, Promise, ReportedPromises, fetched_below},
 };
@@ -103,13 +103,13 @@ impl ProgressExchange {
 
     pub(super) fn note_offsets(&mut self, offsets: &[OffsetToCommit]) {
         let position = |offset: &OffsetToCommit| Some((offset.partition.clone(), fetched_below(&offset.metadata)?));
-        self.committed_positions = offsets.iter().filter_map(position).collect();
+        self.committed_positions = offsets.iter().filter_map(position).into_map();
     }
 
     /// Passes on to the readers of the outputs that the inputs have skipped updates.
     pub(super) fn pass_on_skips(&mut self, upstream: &[Upstream]) {
         let skipping = upstream.iter().flat_map(Upstream::skipping_topics);
-        self.outputs.skipping_inputs = skipping.cloned().collect();
+        self.outputs.skipping_inputs = skipping.cloned().into_set();
     }
 
     pub(super) fn replaces_markers(&self) -> bool {
@@ -140,7 +140,7 @@ impl ProgressExchange {
         if self.keys.is_empty() {
             let names = Vec::from_iter(layout.keys().map(ToString::to_string));
             let keys = report::keys(admin, &mut self.cluster_id, &names)?;
-            self.keys = layout.keys().cloned().zip(keys).collect();
+            self.keys = layout.keys().cloned().zip(keys).into_map();
         }
         Channel::open(&self.b, admin, (&self.client_id, &self.waker), now)
     }
@@ -210,7 +210,7 @@ impl ProgressExchange {
         };
         Report {
             seen_ms: self.shared.max_seen_ms(),
-            topics: layout.iter().filter_map(describe).collect(),
+            topics: layout.iter().filter_map(describe).into_map(),
             outputs: self.outputs.describe(layout, &self.shared.completed()),
             started_ms: self.shared.started_ms(),
             finished: self.shared.finished(&self.b.config.application_id),

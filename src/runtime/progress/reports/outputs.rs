@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     cluster::{Admin, TaskId},
-    dsl::internal::OutputPlan,
+    dsl::internal::{IntoOrdered, OutputPlan},
     runtime::shared::blueprint::Blueprint,
 };
 
@@ -67,6 +67,10 @@ impl Outputs {
                     .any(|topic| self.skipping_inputs.contains(&**topic));
             Some((*key, OutputReport::new(&times, plan.hold_ms, skips_updates)?))
         };
-        self.keys.iter().zip(self.plans.values()).filter_map(describe).collect()
+        self.keys
+            .iter()
+            .zip(self.plans.values())
+            .filter_map(describe)
+            .into_map()
     }
 }

@@ -11,7 +11,7 @@ use crate::{
         ClusterError, ErrorClass, OffsetToCommit, Result, TopicPartition,
         internal::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
     },
-    dsl::internal::{OutgoingRecord, SinkTopic, send_dead_letter},
+    dsl::internal::{IntoOrdered, OutgoingRecord, SinkTopic, send_dead_letter},
     metrics::counters::add,
     state::Headers,
     task::{Output, TaskCollector},
@@ -188,7 +188,7 @@ fn next_offsets(letters: &[DeadLetter]) -> BTreeMap<TopicPartition, i64> {
     letters
         .iter()
         .map(|letter| (letter.source.clone(), letter.offset + 1))
-        .collect()
+        .into_map()
 }
 
 fn retriable_error(message: &str) -> ClusterError {

@@ -22,6 +22,7 @@ use crate::{
     },
     dsl::{
         engine::TopicRef,
+        internal::IntoOrdered,
         topology::{Subtopology, Topology},
     },
     error::{Error, ErrorKind, Result},
@@ -57,7 +58,7 @@ impl TopicIds {
             topics
                 .into_iter()
                 .zip(ids.into_iter().map(|id| id.map(LogId::of)))
-                .collect(),
+                .into_map(),
         ))
     }
 
@@ -164,8 +165,8 @@ impl<'a> TaskLogMetadata<'a> {
             ids: TopicIds::fetch_with(partitions.map(|p| p.topic.to_string()).collect(), |topics| {
                 lookups.topic_ids(admin, topics)
             })?,
-            committed: inputs.iter().filter_map(lineage).collect(),
-            bounds: missing.into_iter().zip(bounds).collect(),
+            committed: inputs.iter().filter_map(lineage).into_map(),
+            bounds: missing.into_iter().zip(bounds).into_map(),
         };
         own_changelogs(changelogs).try_for_each(|changelog| log_metadata.check_changelog(changelog))?;
         Ok(log_metadata)
@@ -274,7 +275,7 @@ fn ordered_ends(
     }
     let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
     let ends = bounds.map_err(retry_if_transient)?.into_iter().map(|(_, end)| end);
-    Ok(partitions.into_iter().zip(ends).collect())
+    Ok(partitions.into_iter().zip(ends).into_map())
 }
 
 /// Returns the changelogs that are not source topics.

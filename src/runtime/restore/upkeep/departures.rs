@@ -14,6 +14,7 @@ use crate::{
         self, GroupAdmin,
         internal::{Producer, ProducerConfig, Step, Waker},
     },
+    dsl::internal::IntoOrdered,
     runtime::{
         Next,
         shared::{blueprint::Blueprint, ids::transactional_id_of},
@@ -93,7 +94,7 @@ impl Departures {
         let listed = group.iter().flat_map(|group| &group.members);
         let members = listed
             .filter_map(|member| transactional_id_of(config, &member.id))
-            .collect();
+            .into_set();
         for id in self.members.difference(&members) {
             tracing::info!(
                 transactional_id = id,

@@ -15,7 +15,7 @@ use crate::{
         Admin, ClusterError, TopicPartition,
         internal::codes::{OFFSET_OUT_OF_RANGE, UNSUPPORTED_VERSION},
     },
-    dsl::topology::Topology,
+    dsl::{internal::IntoOrdered, topology::Topology},
     runtime::{
         Next,
         io::retry::{AUTHORIZATION_ERRORS, is_transient},
@@ -38,7 +38,7 @@ impl PurgeableOffsets {
             topics: repartition_topics(topology, application_id)
                 .chain(topology.plan().history_plan().history_topics(application_id))
                 .map(Arc::from)
-                .collect(),
+                .into_set(),
             committed: Mutex::default(),
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     dsl::{
         engine::TopicRef,
         internal::{
-            changes,
+            IntoOrdered, changes,
             fnv::hash64,
             manifest::{Exposure, compare},
             moves::Growth,
@@ -100,7 +100,7 @@ impl StateMove<'_> {
             offsets.extend(self.offsets(&old, part, growths[n], &own, &mut resent).await?);
             stores.append(&mut own);
         }
-        let changelogs: BTreeSet<&str> = stores.iter().map(|store| &*store.source).collect();
+        let changelogs: BTreeSet<&str> = stores.iter().map(|store| &*store.source).into_set();
         let ends = old.bounds.iter().filter(|(p, _)| changelogs.contains(&*p.topic));
         let ends = ends.map(|(p, range)| format!("{} {},", p.topic, range.end));
         let positions = old.committed.iter().map(|(p, o)| format!("{} {},", p.topic, o.offset));
@@ -193,7 +193,7 @@ impl StateMove<'_> {
     /// Checks that the old application no longer depends on its `history_before`.
     fn check_warm_start(&mut self) -> AttemptResult {
         let sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
-        let inputs = BTreeSet::from_iter(sources.map(|topic| topic.full_name(self.from)));
+        let inputs = sources.map(|topic| topic.full_name(self.from)).into_set();
         let committed = self.session.committed(self.from)?;
         let mut own = committed.values().filter(|o| inputs.contains(&*o.partition.topic));
         match own.all(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done)) {
@@ -236,7 +236,7 @@ impl StateMove<'_> {
         let sources: Vec<String> = parts().flat_map(|part| part.source_topics.clone()).collect();
         bounds.extend(self.session.bounds(&sources, Isolation::ReadUncommitted)?);
         let declared = parts().flat_map(|part| &part.repartition_source_topics);
-        let mut new_counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).collect();
+        let mut new_counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).into_map();
         new_counts.extend(sources.iter().map(|topic| (topic.clone(), count_in(&bounds, topic))));
         new_counts.retain(|_, count| *count > 0);
         derive(&description, &mut new_counts);

@@ -12,7 +12,10 @@ use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
         engine::RawRecord,
-        internal::moves::{DerivedRows, Destination, Obstacle, StoreMove},
+        internal::{
+            IntoOrdered,
+            moves::{DerivedRows, Destination, Obstacle, StoreMove},
+        },
     },
     error::{Error, ErrorKind},
     runtime::{
@@ -216,7 +219,7 @@ impl Store {
             Ok(())
         })
         .await?;
-        Ok(Some(rows.notes().copied().collect()))
+        Ok(Some(rows.notes().copied().into_set()))
     }
 
     /// Checks that every row can move, and describes the move.

@@ -1,12 +1,15 @@
 //! The ACLs that an application needs, for the dry run.
 
-use std::{collections::BTreeSet, fmt};
+use std::fmt;
 
 use serde::Serialize;
 
 use super::{Context, Plan, output_topics};
 use crate::{
-    dsl::{engine::TopicRef, internal::manifest::progress_topic},
+    dsl::{
+        engine::TopicRef,
+        internal::{IntoOrdered, manifest::progress_topic},
+    },
     runtime::shared::topology::{backup_group, external_names},
 };
 
@@ -93,7 +96,7 @@ pub(super) fn acls(cx: Context<'_>, plan: &Plan) -> Vec<Acl> {
         acls.require(TOPICS, &prefix, "READ WRITE DESCRIBE_CONFIGS", purpose);
         acls.require(TRANSACTIONS, &prefix, "WRITE", purpose);
     }
-    for other in BTreeSet::from_iter(cx.topology.plan().order_plan().written_by.values()) {
+    for other in cx.topology.plan().order_plan().written_by.values().into_set() {
         let (prefix, purpose) = (
             format!("{other}-millstream-"),
             "following the application that writes an input",
@@ -107,7 +110,7 @@ pub(super) fn acls(cx: Context<'_>, plan: &Plan) -> Vec<Acl> {
 fn add_external_topics(cx: Context<'_>, acls: &mut Acls) {
     let sources = || cx.topology.subtopologies().iter().flat_map(|part| &part.sources);
     let globals = cx.topology.global_stores().iter();
-    let mut inputs = BTreeSet::from_iter(external_names(sources()));
+    let mut inputs = external_names(sources()).into_set();
     inputs.extend(globals.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
     inputs.extend(cx.connectors.sink_inputs().map(|(_, topic)| topic.to_owned()));
     for topic in inputs {
@@ -116,7 +119,7 @@ fn add_external_topics(cx: Context<'_>, acls: &mut Acls) {
     for pattern in sources().filter(|source| matches!(source, TopicRef::Pattern(_))) {
         acls.require(MATCHING_TOPICS, pattern.name(), "READ", "input");
     }
-    let mut outputs = BTreeSet::from_iter(output_topics(cx.topology));
+    let mut outputs = output_topics(cx.topology).into_set();
     outputs.extend(cx.connectors.source_outputs().map(str::to_owned));
     outputs.extend(cx.config.handlers.dead_letter_topic.as_deref().map(str::to_owned));
     // A promotion compares the rows of output tables.

@@ -12,7 +12,10 @@ use std::{
 use super::{Context, Plan, review::Review};
 use crate::{
     dsl::{
-        internal::changes::{BackfillPlan, CommittedTask, predict_backfill},
+        internal::{
+            IntoOrdered,
+            changes::{BackfillPlan, CommittedTask, predict_backfill},
+        },
         topology::Subtopology,
     },
     runtime::{
@@ -111,7 +114,7 @@ fn simulate(
 /// Returns the tasks that have processed input, by partition.
 fn tasks(subtopology: &Subtopology, id: &str, offsets: &Offsets) -> BTreeMap<i32, CommittedTask> {
     let sources = subtopology.sources.iter().map(|topic| topic.full_name(id));
-    let (sources, mut tasks) = (BTreeMap::from_iter(sources.zip(0..)), BTreeMap::new());
+    let (sources, mut tasks) = (sources.zip(0..).into_map(), BTreeMap::new());
     for offset in offsets.values() {
         let Some(&source) = sources.get(&*offset.partition.topic) else {
             continue;

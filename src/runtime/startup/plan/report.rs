@@ -1,9 +1,6 @@
 //! The result of a dry run.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::fmt;
 
 use serde_json::{Value, json};
 
@@ -13,7 +10,7 @@ use super::{
     plan,
 };
 use crate::{
-    dsl::topology::StoreDefinition,
+    dsl::{internal::IntoOrdered, topology::StoreDefinition},
     error::{Error, ErrorKind, Result},
     runtime::{
         startup::facts::Known,
@@ -68,8 +65,8 @@ impl DeploymentPlan {
                 "exists": exists,
                 "partitions": known(topic.info.partitions),
                 "replication_factor": known(topic.info.replication_factor.into()),
-                "required": BTreeMap::from_iter(required),
-                "preferred": BTreeMap::from_iter(preferred),
+                "required": required.into_map(),
+                "preferred": preferred.into_map(),
             })
         };
         let plan = json!({
@@ -145,7 +142,7 @@ impl DeploymentPlan {
 fn fate(cx: Context<'_>, plan: &Plan, store: &StoreDefinition) -> Known<String> {
     let (name, id) = (&*store.spec.name, &cx.config.application_id);
     let migrations = plan.migrations.iter().filter(|(store, _)| store == name);
-    let migrations = Vec::from_iter(BTreeSet::from_iter(migrations.map(|(_, how)| *how)));
+    let migrations = Vec::from_iter(migrations.map(|(_, how)| *how).into_set());
     let changelog = store.changelog.as_ref().map(|topic| topic.full_name(id));
     let has_read = |topic: &str| {
         Ok(cx
@@ -222,7 +219,9 @@ fn missing_topics(cx: Context<'_>, plan: &Plan, internal: &[(Topic, bool)]) -> K
         topic.kind != Kind::History || plan.actions.iter().any(is_loaded)
     };
     let missing = internal.iter().filter(|(topic, exists)| !exists && loads(topic));
-    let mut topics = BTreeMap::from_iter(missing.map(|(topic, _)| (topic.name().clone(), partitions(topic))));
+    let mut topics = missing
+        .map(|(topic, _)| (topic.name().clone(), partitions(topic)))
+        .into_map();
     let external = [cx.connectors.topics(), super::output_topics(cx.topology)].concat();
     cx.facts.require_bounds(&external)?;
     for topic in external {

@@ -15,7 +15,7 @@ use topics::{describe, kept_rows, own_topics, tombstone_journals};
 use super::session::Session;
 use crate::{
     clock::millis,
-    dsl::topology::Topology,
+    dsl::{internal::IntoOrdered, topology::Topology},
     error::{Error, ErrorKind},
     runtime::{
         connectors::ConnectorSetup,
@@ -105,7 +105,7 @@ pub(super) async fn inspect(
         others: (service.versions.into_iter())
             .filter(|(other, version)| other != id && (version.retired.is_none() || *other == service.name))
             .map(|(other, _)| other)
-            .collect(),
+            .into_set(),
         service: service.name,
         version,
         topics,
@@ -192,7 +192,7 @@ impl Registration {
         topology.plan().as_version(
             inherited
                 .map(|(topic, origin)| (topic.clone(), origin.whole_since))
-                .collect(),
+                .into_map(),
         )
     }
 
@@ -234,7 +234,7 @@ impl Registration {
                 }
             }
             let kept = |(table, rows): (&String, &_)| (table.clone(), *stored.rows.get(table).unwrap_or(rows));
-            stored.rows = own.rows.iter().map(kept).collect();
+            stored.rows = own.rows.iter().map(kept).into_map();
             if let Some(follows) = &mut stored.follows {
                 follows.tables.retain(|table| own.rows.contains_key(table));
             }
@@ -251,7 +251,7 @@ impl Registration {
                 corrects: stored.program.corrects || own.program.corrects,
                 ..own.program.clone()
             };
-            stored.origins = own.origins.clone().into_iter().chain(stored.origins.clone()).collect();
+            stored.origins = own.origins.clone().into_iter().chain(stored.origins.clone()).into_map();
             Ok(())
         })
         .await

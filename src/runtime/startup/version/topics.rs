@@ -8,7 +8,7 @@ use std::{
 use crate::{
     cluster::Isolation,
     config::StreamsConfig,
-    dsl::topology::Topology,
+    dsl::{internal::IntoOrdered, topology::Topology},
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
@@ -63,16 +63,16 @@ pub(super) fn describe(
     expiring_tables.retain(|topic, _| topology.plan().follower_computes(topic));
     let output = |topic: &String| (topic.clone(), topology.plan().follower_computes(topic));
     Ok(Program {
-        outputs: outputs(topology).iter().map(output).collect(),
+        outputs: outputs(topology).iter().map(output).into_map(),
         retention_ms: i64::try_from(retention.as_millis()).unwrap_or(i64::MAX),
-        sources: external_names(topology.subtopologies().iter().flat_map(|part| &part.sources)).collect(),
-        source_tables: declared.tables.iter().map(ToString::to_string).collect(),
+        sources: external_names(topology.subtopologies().iter().flat_map(|part| &part.sources)).into_set(),
+        source_tables: declared.tables.iter().map(ToString::to_string).into_set(),
         repartition_topics: repartition_topics(topology, &session.config.application_id).collect(),
         tables,
         connectors: connectors
             .source_endpoints()
             .map(|source| source.name.clone())
-            .collect(),
+            .into_set(),
         max_delay_ms: topology
             .event_time()
             .producer_delay()
@@ -84,7 +84,7 @@ pub(super) fn describe(
         skipped_tables,
         sort_bounds_ms: (topology.plan().order_plan().sort_bounds.iter())
             .map(|(topic, bound)| (topic.to_string(), crate::clock::millis(*bound)))
-            .collect(),
+            .into_map(),
         paths: Some(topology.plan().paths()),
     })
 }

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::round::RoundOutcome;
-use crate::{cluster::TaskId, runtime::stream::context::ThreadContext, task::Task};
+use crate::{cluster::TaskId, dsl::internal::IntoOrdered, runtime::stream::context::ThreadContext, task::Task};
 
 /// The maximum delay. It also applies to a retry that is already waiting in the store for the result of its request.
 const PERIOD_MS: u64 = 50;
@@ -28,7 +28,7 @@ impl ReplyStoreDelay {
         Self {
             retries: stores
                 .map(|(id, topic)| (id, topic.full_name(&cx.config.application_id)))
-                .collect(),
+                .into_map(),
             resume_at: BTreeMap::new(),
             buffered_records: cx.config.buffered_records,
         }

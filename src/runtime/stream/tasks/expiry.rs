@@ -20,7 +20,7 @@ use crate::{
         ErrorClass, OffsetToCommit, TopicPartition,
         internal::{GroupRequest, GroupResponse, RequestId},
     },
-    dsl::internal::{Marks, changes::limit_completeness},
+    dsl::internal::{IntoOrdered, Marks, changes::limit_completeness},
     runtime::{
         restore::identity::has_state,
         stream::context::{BACKOFF, ThreadContext},
@@ -56,7 +56,7 @@ impl OffsetExpiry {
         let sources = sources.filter(|topic| !topic.is_pattern() && has_state(&cx.topology));
         let covered: BTreeMap<_, _> = sources
             .map(|topic| (topic.full_name(&cx.config.application_id).into(), (None, 0)))
-            .collect();
+            .into_map();
         Self {
             has_coverage: covered.is_empty(),
             covered,
@@ -100,12 +100,12 @@ impl OffsetExpiry {
         let before = self.covered.clone();
         let lineage =
             |o: &OffsetToCommit| Lineage::of_offset(&o.partition.topic, o.offset, &o.metadata).unwrap_or_default();
-        let found: BTreeMap<_, _> = offsets.iter().map(|o| (&o.partition, lineage(o))).collect();
+        let found: BTreeMap<_, _> = offsets.iter().map(|o| (&o.partition, lineage(o))).into_map();
         for (topic, (id, count)) in &mut self.covered {
             let of_topic = found.iter().filter(|(p, _)| p.topic == *topic);
             let ids: BTreeMap<i32, _> = of_topic
                 .map(|(p, lineage)| (p.partition, lineage.position(topic).and_then(|log| log.id)))
-                .collect();
+                .into_map();
             let reported = || found.values().filter_map(|lineage| lineage.coverage(topic));
             let current = ids
                 .values()
@@ -192,7 +192,7 @@ impl TaskManager {
         }
         if recommits {
             expiry.recommit_at = now.elapsed + RECOMMIT_INTERVAL;
-            let found: BTreeSet<_> = offsets.iter().map(|o| &o.partition).collect();
+            let found: BTreeSet<_> = offsets.iter().map(|o| &o.partition).into_set();
             let previously_missing = std::mem::take(&mut expiry.missing);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                 // Recommit a missing offset only after one more interval: its topic may just have been deleted, and

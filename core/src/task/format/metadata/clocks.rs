@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::ClockPart;
-use crate::dsl::internal::{SavedClock, Stamp, fnv::hash32};
+use crate::dsl::internal::{IntoOrdered, SavedClock, Stamp, fnv::hash32};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clocks {
@@ -96,7 +96,7 @@ impl Clocks {
             .clone()
             .flat_map(|task| task.parts.keys())
             .map(|(_, hash)| *hash)
-            .collect();
+            .into_set();
         for hash in hashes {
             let times = tasks.clone().filter_map(|task| task.times(hash));
             if let Some((newest, now)) = times.reduce(|a, b| (a.0.max(b.0), a.1.max(b.1))) {

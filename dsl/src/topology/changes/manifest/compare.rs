@@ -2,6 +2,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use super::{HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Store, settings::Effect};
+use crate::ordered::IntoOrdered;
 
 const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version (it closes all windows, so further \
     records are late until event time has advanced by the longest window and its grace period)";
@@ -116,7 +117,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     for topic in new.repartition_topics.difference(&old.repartition_topics) {
         add(topic, vec![(format!("the topic {topic} is new"), Verdict::Compatible)]);
     }
-    for topic in BTreeSet::from_iter(old.history.keys().chain(new.history.keys())) {
+    for topic in old.history.keys().chain(new.history.keys()).into_set() {
         add(topic, Vec::from_iter(history_change(topic, old, new)));
     }
     for (name, before) in &old.stores {
@@ -456,7 +457,7 @@ impl NamedStore<'_> {
 }
 
 fn differences<'a>(old: &'a Settings, new: &'a Settings) -> Vec<(Setting, &'a str, &'a str)> {
-    let all: BTreeSet<Setting> = old.values.keys().chain(new.values.keys()).copied().collect();
+    let all: BTreeSet<Setting> = old.values.keys().chain(new.values.keys()).copied().into_set();
     let values = |setting| {
         let [old_text, new_text] = [old, new].map(|settings| settings.get(setting).unwrap_or("not set"));
         (old_text != new_text).then_some((setting, old_text, new_text))

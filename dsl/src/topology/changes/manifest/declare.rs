@@ -7,20 +7,23 @@ use std::collections::BTreeSet;
 use millstream_state::StoreKind;
 
 use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
-use crate::topology::{
-    Nodes, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
-    analysis::time_flow::TimeFlow,
-    node::{
-        ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, parents_in_task,
-        partitioning_topics, reachable, reachable_from, store_owner, store_users, topics_read,
+use crate::{
+    ordered::IntoOrdered,
+    topology::{
+        Nodes, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
+        analysis::time_flow::TimeFlow,
+        node::{
+            ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, parents_in_task,
+            partitioning_topics, reachable, reachable_from, store_owner, store_users, topics_read,
+        },
+        operator::{Output, TopicKind},
     },
-    operator::{Output, TopicKind},
 };
 
 pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
     let (data, mut manifest) = (&*topology.inner, Manifest::default());
     let topics = data.analysis.repartition_topics().values();
-    manifest.repartition_topics = topics.map(|topic| topic.full_name(application_id)).collect();
+    manifest.repartition_topics = topics.map(|topic| topic.full_name(application_id)).into_set();
     manifest.topics_without_values = topology.plan().counted_topics(application_id);
     for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
         if let Some(owner) = store_owner(&data.nodes, &store.spec.name)
@@ -33,7 +36,7 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
     manifest.ordered = topology.event_time().ordering_slack().is_some();
     manifest.exact = data.event_time.exact;
     let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
-    manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
+    manifest.history = data.history.topics.iter().filter_map(with_cut_over).into_map();
     manifest
 }
 
@@ -48,7 +51,7 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
     let upstream_nodes_via = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
         operator_parts(nodes, index)
             .flat_map(|part| reachable(part, step))
-            .collect()
+            .into_set()
     };
     let topics = |indices: &BTreeSet<usize>| topics_read(nodes, indices.iter().copied());
     let in_task = upstream_nodes_via(&|n| parents_in_task(nodes, n));
@@ -67,7 +70,7 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
     let converted = through_tables
         .difference(&in_task)
         .filter(|n| nodes[**n].operator.output == Output::Table);
-    let converted = topics(&converted.flat_map(|n| ancestors(nodes, *n)).collect());
+    let converted = topics(&converted.flat_map(|n| ancestors(nodes, *n)).into_set());
     let is_direct = |n: &usize| nodes[*n].topic_kind() == Some(TopicKind::DirectBranch);
     let joined = upstream_nodes_via(&|n| {
         if is_direct(&n) {
@@ -103,7 +106,7 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
         sources: full_topic_names(upstream.iter().filter(|topic| !is_internal(topic)), id),
         tables: (data.stores.iter().filter(is_parent))
             .map(|table| table.spec.name.to_string())
-            .collect(),
+            .into_set(),
         converted_inputs: full_topic_names(&converted, id),
         delays_other_tasks: delays_other_tasks(time, nodes, part, index),
         delays_own_task: delays_own_task(time, nodes, index, store),

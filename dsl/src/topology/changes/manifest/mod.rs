@@ -6,6 +6,7 @@ mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::ordered::IntoOrdered;
 use serde::{Deserialize, Serialize};
 
 pub use compare::{Change, Risk, Verdict, compare};
@@ -206,7 +207,7 @@ impl Manifest {
     /// Returns the changelogs and repartition topics in use.
     pub fn internal_topics(&self) -> BTreeSet<&String> {
         let changelogs = self.stores.values().filter_map(Store::changelog_topic);
-        changelogs.chain(&self.repartition_topics).collect()
+        changelogs.chain(&self.repartition_topics).into_set()
     }
 
     /// Adds a store that the streams group uses, unless `stores` lists it. A retired store is moved back to `stores`.

@@ -12,7 +12,7 @@ use crate::{
     dsl::{
         engine::{HeaderSource, RawHeaders, RawRecord},
         internal::{
-            TaskGraph,
+            IntoOrdered, TaskGraph,
             following::{Correction, RawCorrector},
             repeats,
         },
@@ -83,7 +83,7 @@ impl Selection {
                 (index, OriginalHeaders(headers))
             });
         Self {
-            tombstones: tombstones.collect(),
+            tombstones: tombstones.into_map(),
             fetched,
             is_journal,
             kept,

@@ -23,7 +23,7 @@ pub use crate::task::format::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::internal::{TaskGraph, following::Repeat},
+    dsl::internal::{IntoOrdered, TaskGraph, following::Repeat},
     error::Result,
     task::{
         input::{Input, TaskLogs},
@@ -163,10 +163,10 @@ impl TaskOrder {
         let is_follower = instruction.follows.is_some();
         ops.graph.skip_side_effects(is_follower);
         let released = instruction.released.values().filter(|_| !is_follower);
-        ops.graph.keep_released(released.cloned().collect());
+        ops.graph.keep_released(released.cloned().into_map());
         let written =
             |(topic, clock): (&String, &i64)| (topic.clone(), (*clock, instruction.released.contains_key(topic)));
-        let until = (!is_follower).then(|| instruction.written_until.iter().map(written).collect());
+        let until = (!is_follower).then(|| instruction.written_until.iter().map(written).into_map());
         let withholding = Withholding::new(&self.collector, &instruction.application_id, &instruction.tables, until);
         self.collector.withhold(withholding);
         for input in &mut *inputs {
