@@ -354,8 +354,9 @@ pub struct KafkaStreamsBuilder {
 millstream_dsl::internal::opaque_debug!(KafkaStreamsBuilder);
 
 macro_rules! settings {
-    ($($(#[$doc:meta])* $name:ident($($arg:ident: $type:ty),*);)*) => {
-        $($(#[$doc])* pub fn $name(mut self, $($arg: $type),*) -> Self {
+    ($($name:ident($($arg:ident: $type:ty),*);)*) => {
+        $(#[doc = concat!("See [`StreamsConfig::", stringify!($name), "`].")]
+        pub fn $name(mut self, $($arg: $type),*) -> Self {
             self.config = self.config.$name($($arg),*);
             self
         })*
@@ -372,93 +373,49 @@ impl KafkaStreamsBuilder {
     }
 
     settings! {
-        /// See [`StreamsConfig::bootstrap_servers`].
         bootstrap_servers(servers: impl Into<String>);
-        /// See [`StreamsConfig::client_id`].
         client_id(id: impl Into<String>);
-        /// See [`StreamsConfig::processing_guarantee`].
         processing_guarantee(guarantee: ProcessingGuarantee);
-        /// See [`StreamsConfig::commit_interval`].
         commit_interval(interval: Duration);
-        /// See [`StreamsConfig::commit_when_idle`].
         commit_when_idle(yes: bool);
-        /// See [`StreamsConfig::stream_threads`].
         stream_threads(threads: usize);
-        /// See [`StreamsConfig::state_dir`].
         state_dir(dir: impl Into<PathBuf>);
-        /// See [`StreamsConfig::state_cleanup_delay`].
         state_cleanup_delay(delay: Duration);
-        /// See [`StreamsConfig::memory_bytes`].
         memory_bytes(bytes: usize);
-        /// See [`StreamsConfig::state_memory_bytes`].
         state_memory_bytes(bytes: usize);
-        /// See [`StreamsConfig::record_cache_bytes`].
         record_cache_bytes(bytes: usize);
-        /// See [`StreamsConfig::uncommitted_bytes`].
         uncommitted_bytes(bytes: usize);
-        /// See [`StreamsConfig::buffered_records_per_partition`].
         buffered_records_per_partition(records: usize);
-        /// See [`StreamsConfig::max_task_idle`].
         max_task_idle(idle: impl Into<Option<Duration>>);
-        /// See [`StreamsConfig::transaction_timeout`].
         transaction_timeout(timeout: Duration);
-        /// See [`StreamsConfig::rebalance_timeout`].
         rebalance_timeout(timeout: Duration);
-        /// See [`StreamsConfig::startup_timeout`].
         startup_timeout(timeout: Duration);
-        /// See [`StreamsConfig::missing_topic_timeout`].
         missing_topic_timeout(timeout: Duration);
-        /// See [`StreamsConfig::restore_batch_records`].
         restore_batch_records(records: usize);
-        /// See [`StreamsConfig::read_committed`].
         read_committed(yes: bool);
-        /// See [`StreamsConfig::rewind_stream_time`].
         rewind_stream_time(timestamp_ms: i64);
-        /// See [`StreamsConfig::journal`].
         journal(retention: Duration);
-        /// See [`StreamsConfig::follow`].
         follow(application_id: impl Into<String>);
-        /// See [`StreamsConfig::move_state_from`].
         move_state_from(application_id: impl Into<String>);
-        /// See [`StreamsConfig::move_dry_run`].
         move_dry_run(yes: bool);
-        /// See [`StreamsConfig::repartition_purge_interval`].
         repartition_purge_interval(interval: Duration);
-        /// See [`StreamsConfig::metadata_max_age`].
         metadata_max_age(age: Duration);
-        /// See [`StreamsConfig::replication_factor`].
         replication_factor(replicas: i16);
-        /// See [`StreamsConfig::topology_changes`].
         topology_changes(changes: TopologyChanges);
-        /// See [`StreamsConfig::group_protocol`].
         group_protocol(protocol: GroupProtocol);
-        /// See [`StreamsConfig::instance_name`].
         instance_name(name: impl Into<String>);
-        /// See [`StreamsConfig::join_kafka_streams`].
         join_kafka_streams(yes: bool);
-        /// See [`StreamsConfig::standby_replicas`].
         standby_replicas(replicas: usize);
-        /// See [`StreamsConfig::session_timeout`].
         session_timeout(timeout: Duration);
-        /// See [`StreamsConfig::warmup_replicas`].
         warmup_replicas(replicas: usize);
-        /// See [`StreamsConfig::acceptable_recovery_lag`].
         acceptable_recovery_lag(records: u64);
-        /// See [`StreamsConfig::probing_interval`].
         probing_interval(interval: Duration);
-        /// See [`StreamsConfig::spread_standbys_over`].
         spread_standbys_over(tag: impl Into<String>);
-        /// See [`StreamsConfig::http_token`].
         http_token(token: impl Into<String>);
-        /// See [`StreamsConfig::application_server`].
         application_server(host: impl Into<String>, port: u16);
-        /// See [`StreamsConfig::client_tag`].
         client_tag(key: impl Into<String>, value: impl Into<String>);
-        /// See [`StreamsConfig::handlers`].
         handlers(handlers: Handlers);
-        /// See [`StreamsConfig::property`].
         property(key: impl Into<String>, value: impl Into<String>);
-        /// See [`StreamsConfig::client`].
         client(client: Client);
     }
 
