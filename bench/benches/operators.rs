@@ -321,7 +321,7 @@ fn rolling_last(builder: &StreamsBuilder, tile_ms: u64) {
 }
 
 fn rolling_distinct(builder: &StreamsBuilder, delay_ms: u64) {
-    let mut features = Rolling::named("store");
+    let mut features = Rolling::named("store").grace(hours(1));
     features
         .delayed(millis(delay_ms))
         .distinct("values", [hours(1)], String::clone);

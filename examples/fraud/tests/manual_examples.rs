@@ -61,7 +61,7 @@ fn create_topics(cluster: &impl Cluster) -> Result<(), BoxError> {
 
 fn version(id: &str, data: &Path) -> KafkaStreamsBuilder {
     KafkaStreams::builder(id)
-        .journal(days(35))
+        .journal(days(65))
         .commit_when_idle(true) // faster replies
         .state_dir(data.join("state"))
 }

@@ -18,7 +18,10 @@ struct Purchase {
 millstream::json_serde!(Purchase);
 
 fn version(horizon_days: u64, limit: i64) -> Result<Topology, BuildError> {
-    let (builder, mut features) = (StreamsBuilder::exact(), Rolling::<Purchase>::named("card"));
+    let (builder, mut features) = (
+        StreamsBuilder::exact(),
+        Rolling::<Purchase>::named("card").grace(hours(1)),
+    );
     let [spent] = features.sum("euros", [days(horizon_days)], |purchase| purchase.euros);
     let source = Consumed::<String, Purchase>::topic(AUTHORIZATIONS).event_time(|purchase| purchase.time_ms);
     let cards = builder.requests(source, REPLIES).group_by_key();

@@ -116,7 +116,7 @@ async fn a_longer_grace_period_admits_no_record_that_was_late() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_values_of_a_removed_distinct_count_are_deleted() {
     let version = |builder: &StreamsBuilder, has_addresses: bool| {
-        let mut features = Rolling::<i64>::named("recent");
+        let mut features = Rolling::<i64>::named("recent").grace(hours(1));
         if has_addresses {
             features.distinct("addresses", [hours(1)], |n| (*n > 0).then(|| format!("address-{n}")));
         }

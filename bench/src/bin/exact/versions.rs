@@ -164,7 +164,7 @@ impl Caller {
 
 /// Replies with the count of each card, and returns those counts.
 pub(crate) fn count_requests(builder: &StreamsBuilder, requests: &str, replies: &str) -> KStream<i64, i64> {
-    let mut features = Rolling::<i64>::named("card");
+    let mut features = Rolling::<i64>::named("card").grace(hours(1));
     let [count] = features.count("payments", [days(30)]);
     let cards = builder.requests::<i64, i64>(requests, replies).group_by_key();
     let counts = cards.rolling(features, move |_, recent| recent[count]);

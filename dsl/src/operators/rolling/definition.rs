@@ -18,7 +18,7 @@ use crate::{
         write, write_key,
     },
     store::Queryable,
-    window::{hours, whole_millis},
+    window::whole_millis,
 };
 
 const MAX_VALUE_BYTES: usize = 1024;
@@ -63,7 +63,7 @@ pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
 ///   including the record itself. On ordered input with distinct timestamps, this is SQL's `RANGE h PRECEDING`.
 /// - An out-of-order record gets the result for its own time, and counts in later results. Earlier results stay. Of
 ///   records with equal times, the later arrival is the newer. Requests are never out of order.
-/// - A record is late if it is more than `grace` (default: one hour) behind the newest record that the operator has
+/// - A record is late if it is more than [`grace`](Self::grace) behind the newest record that the operator has
 ///   received in that partition. It is counted as dropped, or goes to the stream from `late("name")` on the grouped
 ///   stream. A record without a result may be older by the longest horizon.
 /// - After `group_by`, arrival order depends on the speed of the upstream tasks. Use ordered repartition if a back-fill
@@ -124,7 +124,8 @@ impl<V: 'static> Rolling<V> {
     pub fn named(name: impl Into<Arc<str>>) -> Self {
         let plan = Plan {
             name: name.into(),
-            grace: whole_millis(hours(1)),
+            grace: 0,
+            states_grace: false,
             tile: 1,
             exact_up_to: i64::MAX,
             inputs: Vec::new(),
@@ -140,11 +141,15 @@ impl<V: 'static> Rolling<V> {
         }
     }
 
-    /// Sets how far a record may be behind the newest record of its partition. Older ones are late. Default: one hour.
-    /// A record without a result, such as a label, may be older by the longest horizon.
+    /// Sets how far a record may be behind the newest record of its partition. Older ones are late. A record without a
+    /// result, such as a label, may be older by the longest horizon.
+    ///
+    /// Default: the longest horizon, with its delay and its tile, and at least an hour. No record that a current result
+    /// includes is then dropped. Records are kept for the longest horizon plus the grace period, so a short one saves up
+    /// to half of the state.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
-        self.plan.grace = whole_millis(grace);
+        (self.plan.grace, self.plan.states_grace) = (whole_millis(grace), true);
         self
     }
 

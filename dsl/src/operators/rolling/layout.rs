@@ -71,10 +71,14 @@ impl Input {
     }
 }
 
+const MIN_DEFAULT_GRACE_MS: i64 = 3_600_000;
+
 /// The definition, without the functions that read records. Times are in milliseconds.
 pub(super) struct Plan {
     pub(super) name: Arc<str>,
+    /// Unless it is stated, it is known only when the definition is complete.
     pub(super) grace: i64,
+    pub(super) states_grace: bool,
     pub(super) tile: i64,
     pub(super) exact_up_to: i64,
     pub(super) inputs: Vec<Input>,
@@ -168,6 +172,12 @@ impl Plan {
     pub(super) fn longest(&self) -> Horizon {
         let horizons = self.features().map(|(_, horizon)| horizon);
         horizons.max().unwrap_or(self.horizon(0, 0))
+    }
+
+    /// Returns the grace period that admits every record which the result of the newest record includes.
+    pub(super) fn default_grace(&self) -> i64 {
+        let reaches = self.features().map(|(_, h)| h.length.saturating_add(h.tile - 1));
+        reaches.fold(MIN_DEFAULT_GRACE_MS, i64::max)
     }
 
     /// How long after its newest record a key can affect a result.

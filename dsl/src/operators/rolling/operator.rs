@@ -90,6 +90,9 @@ impl<V: 'static> Rolling<V> {
         takes_events: bool,
     ) -> (StoreBuilder, Declared) {
         self.plan.columns = self.plan.name_columns();
+        if !self.plan.states_grace {
+            self.plan.grace = self.plan.default_grace();
+        }
         let (plan, extractors) = (Arc::new(self.plan), Arc::<[_]>::from(self.extractors));
         let serde = Arc::new(FeaturesSerde::new(plan.clone()));
         let mut store = operator_store(plan.name.clone(), plan.settings()).with_serdes(StoreSerdes::<K, Features> {

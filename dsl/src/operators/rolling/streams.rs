@@ -70,7 +70,7 @@ impl<V: Clone + 'static> Event<V> {
 impl<V: 'static> Rolling<V> {
     /// Returns the reason that `other` cannot define the features of a further stream.
     pub(crate) fn problem_of_other<U: 'static>(&self, other: &Rolling<U>) -> Option<String> {
-        let settings = |plan: &Plan| (plan.grace, plan.tile, plan.exact_up_to);
+        let settings = |plan: &Plan| (plan.states_grace, plan.tile, plan.exact_up_to);
         let (name, own) = (other.name(), self.name());
         if name == own {
             return Some(format!("the features of two streams are named `{name}`; rename one"));

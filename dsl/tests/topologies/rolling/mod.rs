@@ -4,6 +4,7 @@ mod bad_input;
 mod collections;
 mod columns;
 mod features;
+mod grace;
 mod horizons;
 mod options;
 mod rows;

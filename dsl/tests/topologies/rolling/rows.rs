@@ -110,7 +110,7 @@ fn oldest_value(changelogs: &mut Changelogs, driver: &TopologyTestDriver) -> Opt
 /// A shop has 5,000 buyers on one day, and then one a day.
 #[test]
 fn a_backlog_of_values_is_deleted_within_twice_its_horizon() {
-    let (mut f, mut changelogs) = (Rolling::<i64>::named("f"), Changelogs::default());
+    let (mut f, mut changelogs) = (Rolling::<i64>::named("f").grace(hours(1)), Changelogs::default());
     f.distinct("buyers", [days(30)], |n| format!("value-{n:05}"));
     let driver = changelogs.start(&rolling(f, |_| String::new())).unwrap();
     (0..5_000).for_each(|n| drop(pipe_one(&driver, "shop", n, 0)));

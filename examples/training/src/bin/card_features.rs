@@ -25,14 +25,14 @@ fn topology() -> Result<Topology, BuildError> {
     let windows = [days(1), days(7), days(30)];
 
     // The number and the average amount of the customer's transactions in each window.
-    let mut customer = Rolling::<Transaction>::named("customer");
+    let mut customer = Rolling::<Transaction>::named("customer").grace(hours(1));
     customer.open_start().count("payments", windows);
     customer.open_start().mean("amount", windows, |tx| tx.tx_amount);
 
     // The number of the terminal's transactions, and the share of frauds among them. A fraud is known only after a
     // week, so these windows ended a week ago.
     let delay = days(7);
-    let mut terminal = Rolling::<Row>::named("terminal");
+    let mut terminal = Rolling::<Row>::named("terminal").grace(hours(1));
     terminal.open_start().delayed(delay).count("payments", windows);
     terminal
         .open_start()

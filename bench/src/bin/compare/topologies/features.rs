@@ -61,7 +61,7 @@ struct CardFeatures {
 pub(super) fn rolling(app: &App<'_>) {
     app.use_json::<CardFeatures>();
     let horizons = [minutes(1), minutes(10), hours(1), days(1)];
-    let mut features = Rolling::<Payment>::named("card");
+    let mut features = Rolling::<Payment>::named("card").grace(hours(1));
     let counts = features.count("payments", horizons);
     let sums = features.sum("spent", horizons, |payment| payment.cents);
     let maxima = features.max("largest", horizons, |payment| payment.cents);
