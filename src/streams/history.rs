@@ -76,8 +76,9 @@ impl KafkaStreamsBuilder {
     /// - Recent keys of the topic are in other partitions than their history, and a store depends on that. Call
     ///   `repartition()`, or give each row its partition. An empty topic cannot be checked.
     /// - The input ends before the cut-over, and the topic has a record in between. Supply a longer export.
+    /// - The input has rows, but none before the cut-over. Check that the cut-over is in milliseconds.
     ///
-    /// The last case is only a warning under `StreamsBuilder::new()` or with `Risk::MissingHistory`. There is also a
+    /// The last two cases are only warnings under `StreamsBuilder::new()` or with `Risk::MissingHistory`. There is also a
     /// warning if the records in between may have been deleted. Rolling features then count as complete only from the
     /// cut-over.
     ///

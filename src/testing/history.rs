@@ -38,7 +38,9 @@ pub(super) fn warm_start(
         let world = world.clone();
         let open: History = Box::new(move |partitions| {
             lock(&world).count_event("history opened");
-            let first = rows.iter().filter_map(|row| row.timestamp).min().unwrap_or(i64::MAX);
+            let first = rows.iter().filter_map(|row| row.timestamp).min();
+            // An input with rows continues after the cut-over.
+            let (first, last) = first.map_or((i64::MAX, -1), |first| (first, i64::MAX));
             let records = rows.into_iter().map(move |row| SourceRecord {
                 partition: row.key.as_deref().map_or(0, |key| partition_of(key, partitions)),
                 key: row.key,
@@ -49,8 +51,7 @@ pub(super) fn warm_start(
             Ok(Records {
                 // Yield `None` before each row. Skipping already loaded rows then takes long enough to need heartbeats.
                 rows: Box::new(records.flat_map(|record| [Ok(None), Ok(Some(record))])),
-                // The input continues after the cut-over.
-                times: Box::new(move || Some(first..=i64::MAX)),
+                times: Box::new(move || Some(first..=last)),
             })
         });
         (topic.to_string(), open)

@@ -212,6 +212,29 @@ async fn an_export_that_ends_before_the_cut_over_leaves_no_gap() {
     assert_eq!(env.values("out", "a"), [501, -201, -201]);
 }
 
+#[tokio::test]
+async fn a_cut_over_before_all_history_fails_the_start() {
+    let (env, cut_over) = (TestEnv::new(&["in", "out"], 1), ago(HOUR));
+    env.write("in", [("a", 1, cut_over)]);
+    let run = |topology| env.run_as(env.app().history("in", file(10, &[cut_over - 1])), topology);
+    let in_seconds = || input().history_before(cut_over / 1_000);
+    let error = run(totals(true, in_seconds())).await.unwrap_err();
+    for part in ["would skip all of it", "completeness.rs", "Risk::MissingHistory"] {
+        assert_error(&error, ErrorKind::Configuration, part);
+    }
+    assert_eq!(env.read("out"), []);
+    run(totals(true, input().history_before(cut_over))).await.unwrap();
+    reset(&env);
+    let accepting = builder(true);
+    accepting.accept(Risk::MissingHistory);
+    add_totals(&accepting.stream(in_seconds()));
+    run(accepting.build().unwrap()).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(env.values("out", "a").into_iter().map(i64::abs)),
+        [11, 1]
+    );
+}
+
 /// The value is the event time, and the whole topic was written after the cut-over.
 #[tokio::test]
 async fn a_gap_is_found_by_event_time() {

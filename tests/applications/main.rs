@@ -18,6 +18,7 @@ mod completeness;
 mod connect;
 mod decoded_aggregates;
 mod decoded_rolling;
+mod defaults;
 mod deferred_results;
 mod due_work;
 mod early_queries;

@@ -72,10 +72,18 @@ pub(crate) struct Warnings {
     last_jump: RefCell<Option<(i64, InputPosition)>>,
 }
 
+/// The seconds since the epoch from 2001 to 2096.
+const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
+
+/// Whether an event time is a date in seconds. Only a real date in the Kafka timestamp tells it from the small times of a test.
+pub(crate) fn is_in_seconds(event_time: i64, kafka_timestamp: i64) -> bool {
+    PLAUSIBLE_SECONDS.contains(&event_time) && kafka_timestamp >= PLAUSIBLE_SECONDS.start * 1_000
+}
+
 /// Returns a hint to append to a message if the timestamp seems not to be in milliseconds. That is assumed if it gives
 /// a date between 2001 and 2096 when it is read as seconds, microseconds or nanoseconds.
 pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
-    let is_plausible_date = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
+    let is_plausible_date = |per_second: i64| PLAUSIBLE_SECONDS.contains(&(timestamp / per_second));
     if is_plausible_date(1) {
         "; the timestamp seems to be in seconds, but must be in milliseconds"
     } else if is_plausible_date(1_000_000) {

@@ -9,10 +9,14 @@ use millstream_state::{Headers, StoreBackend, StoreKind};
 
 use super::table_source::TopicTable;
 use crate::{
-    engine::{DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext},
+    engine::{
+        DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext,
+        warnings::is_in_seconds,
+    },
     options::Materialized,
-    stream::{Consumed, StreamsBuilder, TimestampExtractor},
+    stream::{Consumed, StreamsBuilder, TimestampExtractor, max_ahead::time_in_seconds},
     table::GlobalKTable,
+    topology::CallSite,
     window::whole_millis,
 };
 
@@ -116,6 +120,7 @@ impl StreamsBuilder {
         table.make_source = Arc::new(EffectiveTimeSource {
             inner: (inner, table.store.clone()),
             lead_ms,
+            source: (table.source.clone(), CallSite::caller()),
         });
         table.into_global(&mut builder, &consumed, &materialized)
     }
@@ -125,6 +130,8 @@ impl StreamsBuilder {
 struct EffectiveTimeSource<S> {
     inner: S,
     lead_ms: i64,
+    /// The name of the source, and where it was defined.
+    source: (Arc<str>, CallSite),
 }
 
 impl SourceFactory for EffectiveTimeSource<(Arc<dyn SourceFactory>, Arc<str>)> {
@@ -137,6 +144,7 @@ impl SourceFactory for EffectiveTimeSource<(Arc<dyn SourceFactory>, Arc<str>)> {
         Ok(Rc::new(EffectiveTimeSource {
             inner: factory.instantiate(scope)?,
             lead_ms: self.lead_ms,
+            source: self.source.clone(),
         }))
     }
 
@@ -164,6 +172,11 @@ impl SourcePort for EffectiveTimeSource<Rc<dyn SourcePort>> {
             Ok(event_time) => event_time,
             Err(error) => return cx.deserialization_failed(error, raw, headers),
         };
+        // A version that is scheduled for later would take effect immediately.
+        if cx.exact_rules.is_exact && is_in_seconds(event_time, raw.timestamp) {
+            let (name, site) = &self.source;
+            return cx.deserialization_failed(time_in_seconds(name, *site, event_time), raw, headers);
+        }
         let earliest = match raw.timestamp {
             ..0 => -1,
             append_time => append_time.saturating_add(self.lead_ms),

@@ -13,7 +13,7 @@ use crate::{
     options::Materialized,
     ordered::IntoOrdered,
     serde::{OptionSerde, SharedSerde},
-    stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
+    stream::{Consumed, KStream, StreamsBuilder, factory},
     table::{
         KTable, PlannedStore,
         output::{Forwarder, OpenRows, Rows, RowsPlan, Scratch, ScratchCell},
@@ -181,10 +181,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         let name = builder.name_consuming_index(consumed.name.name(), SOURCE);
         let (key, value) = consumed.serdes(&name, builder);
         let planned = materialized.plan(builder, &store, Some(&key), Some(&value));
-        let is_custom = matches!(consumed.extractor, TimestampExtractor::Custom(_));
-        if consumed.tombstone_time.is_some() && !is_custom && !consumed.is_global {
-            builder.violation(&name, "tombstone_time requires event_time or another custom extractor");
-        }
+        consumed.check_tombstone_time(&name, &value, builder);
         let make_source = consumed.table_source(&key, &value);
         Self {
             store,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::{Consumed, Produced, TimestampExtractor};
 use crate::{
     engine::OffsetReset,
-    topology::{Builder, SourceTopics},
+    topology::{Builder, CallSite, SourceTopics},
 };
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
@@ -38,6 +38,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     pub(super) fn declare_history(&self, name: &Arc<str>, builder: &mut Builder) {
         let Some(cut_over) = self.cut_over else { return };
         let first_cut_over = *builder.history.cut_over.get_or_insert(cut_over);
+        builder.history.cut_over_call = CallSite::caller().append_location(format!("history_before({cut_over})"));
         let problems = [
             (cut_over <= 0, "takes a time in milliseconds since the epoch"),
             (first_cut_over != cut_over, "must have the same value for all sources"),

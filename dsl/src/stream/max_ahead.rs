@@ -1,4 +1,4 @@
-//! Rejects records with timestamps from the future, before they advance partition time or stream time.
+//! Rejects records with timestamps from the future or in seconds, before they advance partition time or stream time.
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 use millstream_state::Headers;
@@ -7,9 +7,10 @@ use super::Consumed;
 use crate::{
     engine::{
         NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper,
-        TaskContext, WrappedSource, warnings::unit_hint,
+        TaskContext, WrappedSource,
+        warnings::{is_in_seconds, unit_hint},
     },
-    topology::{Builder, Hazard, Risk},
+    topology::{Builder, CallSite, Hazard, Risk},
     window::whole_millis,
 };
 
@@ -55,11 +56,12 @@ impl<K, V> Consumed<K, V> {
     }
 
     /// Applies [`max_ahead`](Self::max_ahead). A source without a limit runs unwrapped.
+    #[track_caller]
     pub(super) fn with_max_ahead_check(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
         if self.is_global {
             return source;
         }
-        let own_limit_ms = self.max_ahead.map(whole_millis);
+        let (own_limit_ms, site) = (self.max_ahead.map(whole_millis), CallSite::caller());
         let is_custom = matches!(self.extractor, super::TimestampExtractor::Custom(_));
         Arc::new(
             move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
@@ -74,6 +76,8 @@ impl<K, V> Consumed<K, V> {
                     limit_ms: own_limit_ms.unwrap_or(DEFAULT_LIMIT_MS),
                     is_default: own_limit_ms.is_none(),
                     checks_kafka_timestamp: is_custom && own_limit_ms.is_some(),
+                    checks_unit: is_custom && cx.exact_rules.is_exact,
+                    site,
                 })))
             },
         )
@@ -103,12 +107,28 @@ impl<K, V> Consumed<K, V> {
     }
 }
 
+/// Returns the error of a record whose time [`is_in_seconds`]. `site` is where its source was defined.
+#[cold]
+pub(crate) fn time_in_seconds(source: &Arc<str>, site: CallSite, event_time: i64) -> Box<ProcessError> {
+    let message = format!(
+        "the event time {event_time} seems to be in seconds, but must be in milliseconds; multiply it by 1_000 in the extractor \
+         of the source"
+    );
+    ProcessError::new(
+        ProcessErrorKind::InvalidTimestamp,
+        source,
+        site.append_location(message),
+    )
+}
+
 struct MaxAheadSource {
     name: Arc<str>,
     inner: Rc<dyn SourcePort>,
     limit_ms: i64,
     is_default: bool,
     checks_kafka_timestamp: bool,
+    checks_unit: bool,
+    site: CallSite,
 }
 
 impl SourceWrapper for MaxAheadSource {
@@ -116,7 +136,7 @@ impl SourceWrapper for MaxAheadSource {
         &*self.inner
     }
 
-    /// Extracts the timestamp. If it exceeds the limit, returns `!timestamp` instead, which is below -1 and so does not
+    /// Extracts the timestamp. If it is rejected, returns `!timestamp` instead, which is below -1 and so does not
     /// advance stream time. The caller passes that value to `intercept`, which inverts it again for the error message.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
@@ -125,7 +145,8 @@ impl SourceWrapper for MaxAheadSource {
         if self.checks_kafka_timestamp && raw.timestamp >= 0 {
             latest = latest.min(raw.timestamp.saturating_add(self.limit_ms));
         }
-        Ok(if timestamp > latest { !timestamp } else { timestamp })
+        let is_rejected = timestamp > latest || (self.checks_unit && is_in_seconds(timestamp, raw.timestamp));
+        Ok(if is_rejected { !timestamp } else { timestamp })
     }
 
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
@@ -150,13 +171,17 @@ impl MaxAheadSource {
             return Ok(());
         }
         let (timestamp, now) = (!timestamp, self.now_ms(cx));
-        let message = format!(
-            "the event time {timestamp} exceeds max_ahead ({} ms): the wall clock is at {now} and the Kafka timestamp is {}{}",
-            self.limit_ms,
-            raw.timestamp,
-            unit_hint(timestamp),
-        );
-        let error = ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
+        let error = if self.checks_unit && is_in_seconds(timestamp, raw.timestamp) {
+            time_in_seconds(&self.name, self.site, timestamp)
+        } else {
+            let message = format!(
+                "the event time {timestamp} exceeds max_ahead ({} ms): the wall clock is at {now} and the Kafka timestamp is {}{}",
+                self.limit_ms,
+                raw.timestamp,
+                unit_hint(timestamp),
+            );
+            ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message)
+        };
         // The broker could reject a dead letter from the future.
         let raw = RawRecord {
             timestamp: raw.timestamp.min(now),

@@ -4,7 +4,7 @@ mod correction;
 mod extractor_panics;
 mod history;
 mod low_level;
-mod max_ahead;
+pub(crate) mod max_ahead;
 mod omitted_values;
 mod on_error;
 mod options;

@@ -193,6 +193,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Takes event time from the value, in milliseconds since the epoch. A negative result drops the record, or in an
     /// exact topology passes it to the handler. This is short for [`timestamps`](Self::timestamps) with a custom extractor.
     ///
+    /// An exact topology also passes a record to the handler if its time is a date from 2001 to 2096 in seconds, and its
+    /// Kafka timestamp is a real date. A table must state its [`tombstone_time`](Self::tombstone_time).
+    ///
     /// Under `new()`, a record whose time from `Consumed::event_time` is negative is dropped with a warning, and counts
     /// as `invalid_timestamp`. No error handler is called and no dead letter is written.
     ///

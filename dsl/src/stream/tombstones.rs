@@ -1,27 +1,28 @@
 //! Gives an event time to the tombstones of a table, which have no value for a custom extractor to read.
-use std::{cell::Cell, rc::Rc, sync::Arc};
-
-use millstream_state::Headers;
+use std::sync::Arc;
 
 use super::{Consumed, ExtractInput, TimestampExtractor, source_factory};
 use crate::{
-    engine::{
-        NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper, TaskContext,
-        WrappedSource, repeats,
-    },
+    engine::SourceFactory,
     serde::{OptionSerde, SharedSerde},
+    topology::Builder,
 };
 
-const TWO_CLOCKS: &str = "a tombstone of a sorted table has only its Kafka timestamp, which disagrees with the event times of \
-                          the rows around it, so it may delete too early or too late; set Consumed::tombstone_time";
+/// No default suits both a backfill and a quiet table.
+const NO_TOMBSTONE_TIME: &str = "its rows have a time of their own, but a tombstone has no value to take one from; add \
+    `.tombstone_time(|tombstone| tombstone.timestamp)` to its Consumed if rows reach Kafka at about their event time, or \
+    `.tombstone_time(|tombstone| tombstone.partition_time.max(0))` if they can be much older, as in a backfill";
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Sets the event time of the tombstones of a table with [`event_time`](Self::event_time) or another custom
     /// extractor, which cannot be called without a value. It has no effect on a stream.
     ///
-    /// By default a tombstone has its Kafka timestamp. With [`sort_within`](Self::sort_within), that is raised to the
-    /// time of the newest earlier row of its partition. Set this if the rows are on another clock, as in a snapshot or a
-    /// backfill. `|tombstone| tombstone.partition_time.max(0)` deletes directly after the earlier rows.
+    /// An [exact](super::StreamsBuilder::exact) topology requires it for such a table, unless the table is global or its
+    /// value type can hold the null. `|tombstone| tombstone.timestamp` suits rows that reach Kafka at about their event
+    /// time. `|tombstone| tombstone.partition_time.max(0)` deletes directly after the earlier rows, as a backfill needs.
+    ///
+    /// In other topologies, a tombstone has its Kafka timestamp by default. With [`sort_within`](Self::sort_within), that
+    /// is raised to the time of the newest earlier row of its partition.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
@@ -43,30 +44,30 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self
     }
 
+    /// Checks that the table `name` has [`tombstone_time`](Self::tombstone_time) exactly if it needs one.
+    #[track_caller]
+    pub(crate) fn check_tombstone_time(&self, name: &Arc<str>, value: &SharedSerde<V>, builder: &mut Builder) {
+        let is_custom = matches!(self.extractor, TimestampExtractor::Custom(_));
+        match self.tombstone_time {
+            _ if self.is_global => {}
+            Some(_) if !is_custom => {
+                builder.violation(name, "tombstone_time requires event_time or another custom extractor");
+            }
+            None if is_custom && builder.event_time.exact => {
+                let value = value.clone();
+                builder.violation_if(name, NO_TOMBSTONE_TIME.into(), Box::new(move || value.null().is_none()));
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the source of a table, whose keys and values can be null.
+    #[track_caller]
     pub(crate) fn table_source(&self, key: &SharedSerde<K>, value: &SharedSerde<V>) -> Arc<dyn SourceFactory> {
-        let source = source_factory::<Option<K>, Option<V>>(
+        self.configure(source_factory::<Option<K>, Option<V>>(
             Arc::new(OptionSerde::new(key.clone())),
             Arc::new(OptionSerde::new(value.clone())),
             self.nullable_extractor(key.clone(), value.clone()),
-        );
-        let is_custom = matches!(self.extractor, TimestampExtractor::Custom(_));
-        if !is_custom || self.sort_bound.is_none() || self.tombstone_time.is_some() {
-            return self.configure(source);
-        }
-        let value = value.clone();
-        self.configure(Arc::new(
-            move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
-                let inner = source.instantiate(scope)?;
-                if value.null().is_some() {
-                    return Ok(inner);
-                }
-                Ok(Rc::new(WrappedSource(ClockCheck {
-                    inner,
-                    last_tombstone: Cell::default(),
-                    has_warned: Cell::default(),
-                })))
-            },
         ))
     }
 
@@ -115,42 +116,5 @@ impl<K, V> ExtractInput<'_, K, V> {
             timestamp: self.timestamp,
             partition_time: self.partition_time,
         }
-    }
-}
-
-/// Warns if the order of a tombstone and a row depends on which clock is right. The input does not tell.
-struct ClockCheck {
-    inner: Rc<dyn SourcePort>,
-    /// Its time and offset.
-    last_tombstone: Cell<(i64, i64)>,
-    has_warned: Cell<bool>,
-}
-
-impl SourceWrapper for ClockCheck {
-    fn inner(&self) -> &dyn SourcePort {
-        &*self.inner
-    }
-
-    fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
-        let time = self.inner.extract_timestamp(cx, raw, partition_time)?;
-        let (deleted_ms, offset) = self.last_tombstone.get();
-        let disagrees = match (raw.key, raw.value) {
-            (None, _) => false,
-            (_, None) => {
-                self.last_tombstone.set((time, raw.offset));
-                time > raw.timestamp
-            }
-            // A task can read a record more than once, so the row may precede the tombstone.
-            _ => raw.offset >= offset && raw.timestamp >= deleted_ms && (0..deleted_ms).contains(&time),
-        };
-        if disagrees && !self.has_warned.replace(true) {
-            let (topic, partition) = (raw.topic.unwrap_or_default(), cx.partition());
-            repeats::warn(TWO_CLOCKS, format!("{topic}-{partition} at {}", raw.timestamp));
-        }
-        Ok(time)
-    }
-
-    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        self.inner.process(cx, raw, timestamp, headers)
     }
 }

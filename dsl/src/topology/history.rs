@@ -18,6 +18,8 @@ use crate::ordered::IntoOrdered;
 pub struct HistoryPlan {
     /// The first event time that is taken from the source topics.
     pub cut_over: Option<i64>,
+    /// The call that has set the cut-over, with the user's source line.
+    pub cut_over_call: String,
     /// The source topics that have history.
     pub topics: BTreeSet<Arc<str>>,
     stateful_topics: Vec<TopicRef>,

@@ -47,12 +47,16 @@ impl<K, V> Clone for JoinTopic<K, V> {
     }
 }
 
+type Condition = Box<dyn Fn() -> bool>;
+
 /// The logical graph while the DSL is used.
 #[derive(Default)]
 pub(crate) struct Builder {
     pub(crate) counter: u32,
     pub(crate) nodes: Vec<GraphNode>,
     violations: Vec<(Violation, CallSite)>,
+    /// The violations that depend on a serde, which may be known only in `build`.
+    possible_violations: Vec<(Violation, CallSite, Condition)>,
     pub(crate) config: TopologyConfig,
     pub(crate) hazards: Vec<super::Hazard>,
     pub(crate) event_time_site: CallSite,
@@ -152,6 +156,16 @@ impl Builder {
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.record_violation(ViolationKind::Topology, name, message.into());
     }
+    /// Like [`violation`](Self::violation), if `applies` returns true once all serdes are known.
+    #[track_caller]
+    pub(crate) fn violation_if(&mut self, name: &Arc<str>, message: String, applies: Condition) {
+        let violation = Violation {
+            kind: ViolationKind::Topology,
+            name: name.clone(),
+            message,
+        };
+        self.possible_violations.push((violation, CallSite::caller(), applies));
+    }
     /// Records an invalid option value for `build` to report.
     #[track_caller]
     pub(crate) fn invalid_argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
@@ -177,8 +191,10 @@ impl Builder {
     /// Returns the violations so far, including missing serdes. `#[track_caller]` does not work through closures,
     /// so a violation that was recorded in a closure is reported at the source line of its operator.
     pub(crate) fn all_violations(&self, sites: &HashMap<Arc<str>, CallSite>) -> Vec<Violation> {
-        let all = self.violations.iter().cloned().chain(self.serdes.resolve_deferred());
-        let located = all.map(|(Violation { kind, name, message }, site)| {
+        let mut all = Vec::from_iter(self.violations.iter().cloned().chain(self.serdes.resolve_deferred()));
+        let applying = self.possible_violations.iter().filter(|(.., applies)| applies());
+        all.extend(applying.map(|(violation, site, _)| (violation.clone(), *site)));
+        let located = all.into_iter().map(|(Violation { kind, name, message }, site)| {
             let node = self.nodes.iter().rfind(|node| node.name == name);
             let site = site.or(node.map(|node| node.site));
             site.or(sites.get(&name).copied()).to_violation(kind, &name, message)

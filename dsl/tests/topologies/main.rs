@@ -15,6 +15,7 @@ mod naming;
 mod once;
 mod optimization;
 mod own_serdes;
+mod own_time;
 mod processors;
 mod random;
 mod reused_json;

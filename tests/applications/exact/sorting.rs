@@ -8,10 +8,7 @@ use millstream::{
 };
 
 use super::sequential::{random, start};
-use crate::{
-    support::{set_topic_config, site::*},
-    time_warnings::capture_warnings,
-};
+use crate::support::{set_topic_config, site::*};
 
 /// A key, a value and a timestamp.
 type Event = (String, i64, i64);
@@ -220,23 +217,22 @@ async fn a_retention_below_twice_the_bound_is_rejected() {
     assert!(error.contains("set retention.ms to at least 7200000"), "{error}");
 }
 
-/// Pipes the rows of one key with their Kafka timestamps. Returns the updates, and whether `tombstone_time` is advised.
-fn updates(table: Consumed<String, i64>, rows: &[(Option<i64>, i64)]) -> (Vec<i64>, bool) {
+/// Pipes the rows of one key with their Kafka timestamps, and returns the updates.
+fn updates(table: Consumed<String, i64>, rows: &[(Option<i64>, i64)]) -> Vec<i64> {
     let topology = exact(|b| b.table(table).to_stream().map_values(|row| row.unwrap_or(-1)).to("out"));
     let driver = TopologyTestDriver::new(&topology.unwrap()).unwrap();
-    let lines = capture_warnings(|| {
-        for (row, written_at) in rows {
-            driver.pipe_at("in", "a".to_owned(), *row, *written_at).unwrap();
-        }
-        driver.finish().unwrap();
-    });
-    let updates = by_key(driver.read("out").unwrap()).remove("a").unwrap();
-    (updates, lines.concat().contains("tombstone_time"))
+    for (row, written_at) in rows {
+        driver.pipe_at("in", "a".to_owned(), *row, *written_at).unwrap();
+    }
+    driver.finish().unwrap();
+    by_key(driver.read("out").unwrap()).remove("a").unwrap()
 }
 
 #[test]
 fn a_tombstone_among_rows_on_another_clock_needs_its_own_time() {
     let table = || source(Some(5_000)).event_time(|time| *time);
+    let error = exact(|b| _ = b.table(table())).unwrap_err();
+    assert!(error.to_string().contains(".tombstone_time("), "{error}");
     let in_place = table().tombstone_time(|tombstone| tombstone.partition_time.max(0));
     let backfill = [
         (Some(0), 12_000),
@@ -244,12 +240,12 @@ fn a_tombstone_among_rows_on_another_clock_needs_its_own_time() {
         (Some(1_500), 13_500),
         (Some(1_000), 14_000),
     ];
-    assert_eq!(updates(in_place, &backfill), (vec![0, -1, 1_000, 1_500], false));
-    assert!(updates(table(), &backfill).1);
+    assert_eq!(updates(in_place, &backfill), [0, -1, 1_000, 1_500]);
+    let later = || table().tombstone_time(|tombstone| tombstone.timestamp.max(tombstone.partition_time));
     let fast_clock = [(Some(3_000), 1_000), (None, 2_000)];
-    assert_eq!(updates(table(), &fast_clock), (vec![3_000, -1], true));
+    assert_eq!(updates(later(), &fast_clock), [3_000, -1]);
     let one_clock = [(Some(1_000), 1_000), (None, 3_000), (Some(2_000), 2_000)];
-    assert_eq!(updates(table(), &one_clock), (vec![1_000, 2_000, -1], false));
+    assert_eq!(updates(later(), &one_clock), [1_000, 2_000, -1]);
     let error = exact(|b| _ = b.table(source(None).tombstone_time(|_| 0))).unwrap_err();
     assert!(error.to_string().contains("tombstone_time requires"), "{error}");
 }
@@ -282,7 +278,11 @@ async fn a_tombstone_deletes_at_its_time_with_and_without_sorting() {
     for bound_ms in [None, Some(500)] {
         let table =
             || source(bound_ms).timestamps(TimestampExtractor::custom(move |row| snapshot_first(row.timestamp)));
-        assert_eq!(joined(table(), &[(Some(7), 4_000), (None, 50_000)]).await, [7, 7, -1]);
+        let as_written = table().tombstone_time(|tombstone| tombstone.timestamp);
+        assert_eq!(
+            joined(as_written, &[(Some(7), 4_000), (None, 50_000)]).await,
+            [7, 7, -1]
+        );
         let table = table().tombstone_time(move |tombstone| snapshot_first(tombstone.timestamp));
         let recreated = [(Some(6), 2_000), (None, 3_000), (Some(7), 4_000), (None, 50_000)];
         assert_eq!(joined(table, &recreated).await, [7, 7, -1]);

@@ -146,8 +146,8 @@ impl SourceDisorder {
         }
         if ms > HOUR_MS {
             text += "; sorted results wait that long, so first check for wrong timestamps, and make a table with old rows \
-                     versioned, or load it before the stream starts; if the table has a custom extractor, its tombstones \
-                     need Consumed::tombstone_time";
+                     versioned, or load it before the stream starts; if the table has a custom extractor, check its \
+                     Consumed::tombstone_time";
         }
         text
     }

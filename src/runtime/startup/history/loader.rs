@@ -306,14 +306,26 @@ impl Loader {
         Ok(end)
     }
 
-    /// Checks the last position for a gap before it is committed, so that a longer export can still continue the load.
+    /// Checks the last position before it is committed, so that a longer export or another cut-over can still continue the load.
     fn check_end(&self, session: &mut Session<'_>, mut end: Position) -> AttemptResult<Position> {
         if end.is_complete
             && let Some(times) = self.batches.as_ref().and_then(|batches| (batches.records.times)())
         {
+            if end.rows == 0 && !times.is_empty() && self.topology.plan().refuses_missing_history() {
+                return Err(Failure::Fatal(self.all_rows_are_later(*times.start())));
+            }
             end.whole_since = Some(self.overlap.whole_since(session, &self.topology, &self.source, times)?);
         }
         Ok(end)
+    }
+
+    fn all_rows_are_later(&self, first: i64) -> Error {
+        let call = &self.topology.plan().history_plan().cut_over_call;
+        let message = format!("its first row has the time {first}, so {call} would skip all of it");
+        Error::new(ErrorKind::Configuration, message).advised(
+            "pass a later cut-over, in milliseconds since the epoch; to start without these rows, add \
+             `builder.accept(Risk::MissingHistory);`",
+        )
     }
 
     fn stored_position(&self) -> AttemptResult<Option<Position>> {
