@@ -281,6 +281,9 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let (materialized, initial): (_, Initializer<A>) = (materialized.into(), Arc::new(initial));
         let store = materialized.store_name(&mut self.builder.borrow_mut(), AGGREGATE);
         let planned = materialized.plan_aggregate(&mut self.builder.borrow_mut(), &store, None, None);
+        self.builder
+            .borrow_mut()
+            .check_key_is_not_nullable(&store, &planned.plan.key);
         let view = StoredView::new(&planned.plan);
         let make = |member: &Rc<dyn Member<K, A>>| -> StoreAndFactory {
             let PlannedStore { plan, store } = planned.clone();

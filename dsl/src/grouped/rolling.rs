@@ -91,6 +91,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         }
         let key = builder.resolve_serde(&name, key.as_ref(), parent.key_serde.as_ref());
         builder.check_not_always_null(&name, Some(&key));
+        builder.check_key_is_not_nullable(&name, &key);
         features.set_exact(builder.event_time.exact);
         let (store, (operator, factory)) = features.into_operator(key, output, !events.is_empty());
         let copartitioned = Vec::from_iter(events.iter().flat_map(|stream| stream.sources.iter().cloned()));

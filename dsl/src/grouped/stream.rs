@@ -484,6 +484,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             let store = materialized.store_name(&mut builder, prefix);
             let name = builder.name_consuming_index(materialized.operator.name(), prefix);
             let planned = materialized.plan_aggregate(&mut builder, &store, key.as_ref(), value.as_ref());
+            builder.check_key_is_not_nullable(&name, &planned.plan.key);
             (name, planned)
         };
         let view = StoredView::new(&plan);

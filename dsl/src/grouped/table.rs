@@ -150,6 +150,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let key = builder.resolve_serde(&name, grouped.key.as_ref(), None);
         let value = builder.resolve_serde(&name, grouped.value.as_ref(), None);
         builder.check_not_always_null(&name, Some(&key));
+        builder.check_group_is_not_nullable(&name, &key);
         builder.check_not_always_null(&name, Some(&value));
         let serdes = (key.clone(), value.clone());
         let versioned = self.view.is_versioned();

@@ -48,6 +48,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         builder.check_not_always_null(&name, null_check.as_ref());
         let list: SharedSerde<Vec<(I, N::Number)>> = Arc::new(PairsSerde(item.clone(), N::Number::default_serde()));
         let lists = Materialized::named(name.clone()).plan_aggregate(&mut builder, &name, key.as_ref(), Some(&list));
+        builder.check_key_is_not_nullable(&name, &lists.plan.key);
         let view = StoredView::new(&lists.plan);
         let definition = Arc::new(Definition {
             top,

@@ -175,6 +175,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         }
         builder.check_grace_is_stated(&store, window_kind.states_grace());
         builder.check_not_always_null(&store, Some(&planned.plan.key));
+        builder.check_key_is_not_nullable(&store, &planned.plan.key);
         builder.check_not_always_null(&store, Some(&planned.plan.value));
         if let Some(problem) = window_kind.problem(strategy) {
             builder.invalid_argument(&store, problem);

@@ -1,4 +1,6 @@
 //! `drop_null_keys`: filters out null keys and unwraps the key type.
+use std::sync::Arc;
+
 use crate::{
     engine::{Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{Derived, KStream, Named},
@@ -18,7 +20,10 @@ impl<K, V> Receiver<Option<K>, V> for DropNullKeys<K, V> {
 }
 
 impl<K: 'static, V: 'static> KStream<Option<K>, V> {
-    /// Filters out records with a null key and unwraps the key type. They do not count as dropped records.
+    /// Filters out records with a null key and unwraps the key type. They do not count as dropped records. An exact
+    /// topology requires this before an aggregation, `rolling`, `to_table`, `process_keyed` or `process_async`.
+    ///
+    /// The result has the default serde of `K`. If the key had another, pass that to the next operator.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
@@ -34,7 +39,31 @@ impl<K: 'static, V: 'static> KStream<Option<K>, V> {
     #[must_use]
     #[track_caller]
     pub fn drop_null_keys(&self) -> KStream<K, V> {
-        let name = self.next_name(&Named::default(), "KSTREAM-FILTER-");
+        self.add_null_filter(self.next_name(&Named::default(), "KSTREAM-FILTER-"))
+    }
+
+    /// Like [`drop_null_keys`](Self::drop_null_keys), with a name. Adding it changes no generated name of another operator,
+    /// store or topic.
+    ///
+    /// ```
+    /// # use millstream_dsl::internal::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let keyed = builder.stream::<Option<String>, i64>("in").drop_null_keys_with("with-key");
+    /// let _ = keyed.group_by_key().count();
+    /// assert!(builder.build()?.describe().contains("STATE-STORE-0000000001"));
+    /// # Ok::<(), BuildError>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn drop_null_keys_with(&self, name: &str) -> KStream<K, V> {
+        let name = name.into();
+        self.builder.borrow_mut().check_name(&name);
+        self.add_null_filter(name)
+    }
+
+    #[track_caller]
+    fn add_null_filter(&self, name: Arc<str>) -> KStream<K, V> {
         // The key is the same, so the partitioning stays.
         let derived = Derived {
             key_serde: None,

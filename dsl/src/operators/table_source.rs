@@ -385,6 +385,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         };
         let mut builder = self.builder.borrow_mut();
         let planned = materialized.plan(&mut builder, &store, parent.key_serde.as_ref(), inherited_value);
+        builder.check_key_is_not_nullable(&name, &planned.plan.key);
         let view = materialized.source_view(store, Some(&planned.plan));
         let (key_serde, value_serde) = (Some(planned.plan.key.clone()), Some(planned.plan.value.clone()));
         let key = planned.plan.key.clone();

@@ -555,6 +555,9 @@ impl StreamsBuilder {
 
     /// Overrides the default serde of `T`. Operators use it if they neither specify a serde nor inherit one.
     ///
+    /// Call it before the first source. An exact topology rejects it if an earlier operator has already taken another serde
+    /// for `T`, or could not recognize the nulls of `T` without one.
+    ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
@@ -576,6 +579,7 @@ impl StreamsBuilder {
     /// assert_eq!(driver.read::<String, String>("out")?, [("A".to_owned(), "X".to_owned())]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[track_caller]
     pub fn default_serde<T: 'static>(&self, serde: impl Serde<T> + 'static) {
         self.inner.borrow_mut().set_default_serde(Arc::new(serde));
     }

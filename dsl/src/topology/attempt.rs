@@ -1,5 +1,5 @@
 //! The outcome of one way to write the logical graph. An exact topology compares several, to choose the topics it adds.
-use super::{BuildError, Builder, Topology, TopologyWriter, Violation, analysis::Checked, group, hazard::Faults};
+use super::{BuildError, Builder, Topology, TopologyWriter, analysis::Checked, group, hazard::Faults};
 
 /// A graph with its violations and hazards. Only the chosen one becomes a topology.
 pub(crate) struct Attempt {
@@ -17,16 +17,11 @@ impl Attempt {
         }
     }
 
-    /// Returns the violations, followed by the hazards that are errors.
-    pub(super) fn errors(&self) -> impl Iterator<Item = Violation> {
-        let violations = self.writer.violations.iter().cloned();
-        violations.chain(self.writer.hazard_errors())
-    }
-
     /// Returns the topology, or else the violations of the builder and then the errors of the graph.
     pub(crate) fn into_result(self, builder: &Builder) -> Result<Topology, BuildError> {
         let mut violations = builder.all_violations(&self.writer.sites);
-        violations.extend(self.errors());
+        violations.extend(self.writer.violations.iter().cloned());
+        violations.extend(self.writer.hazard_errors());
         // One call can need the same serde for a topic and for a store.
         violations.dedup();
         match violations.is_empty() {

@@ -7,6 +7,12 @@ use super::{
 };
 use crate::{serde::SharedSerde, window::JoinWindows};
 
+const NULLABLE_KEY: &str = "its key can be null, and such records would be dropped; to leave them out, call \
+    `.drop_null_keys_with(\"with-key\")` on its stream, as in `.select_key(..).drop_null_keys_with(\"with-key\").group_by_key()` \
+    instead of `.group_by(..)`; to keep them, give them a key, as with `.unwrap_or_default()`";
+const NULLABLE_GROUP: &str = "its group can be null, and such rows would be dropped; give them a group, as with \
+    `.unwrap_or_default()`, which a `filter` before it leaves empty";
+
 /// One place where results can differ from those of the sequential program.
 #[derive(Clone)]
 #[must_use]
@@ -22,6 +28,9 @@ pub(crate) struct Hazard {
     pub(super) delay: Option<Arc<str>>,
     /// Whether an input meets records derived from itself.
     is_race: bool,
+    /// Whether the search for topics weighs it least, and adds no topic for it that can change a value. This decides which
+    /// topics a topology has, so it must stay the same for a hazard.
+    is_minor: bool,
     /// Whether the hazard needs input that is out of order. Its name is that of a node or a store.
     needs_disorder: bool,
     site: CallSite,
@@ -32,8 +41,6 @@ enum Severity {
     Ordinary,
     Warning,
     Error,
-    /// A warning in an exact topology too.
-    Tolerated,
 }
 
 impl Hazard {
@@ -46,6 +53,7 @@ impl Hazard {
             severity: Severity::Warning,
             delay: None,
             is_race: false,
+            is_minor: false,
             needs_disorder: false,
             site: CallSite::caller(),
         }
@@ -68,16 +76,8 @@ impl Hazard {
         }
     }
 
-    /// Creates a hazard that no builder may reject, because released programs have it.
-    pub(crate) fn tolerated(name: &Arc<str>, text: impl Into<String>) -> Self {
-        Self {
-            severity: Severity::Tolerated,
-            ..Self::new(name, text)
-        }
-    }
-
-    fn is_tolerated(&self) -> bool {
-        self.severity == Severity::Tolerated
+    pub(crate) fn minor_if(self, is_minor: bool) -> Self {
+        Self { is_minor, ..self }
     }
 
     /// Returns the sink, if the hazard is that other tasks write its topic too.
@@ -100,7 +100,7 @@ impl Hazard {
     pub(super) fn of_race(self) -> Self {
         Self {
             is_race: true,
-            ..self.unless_accepted(Risk::Feedback)
+            ..self.unless_accepted(Risk::Race)
         }
     }
 
@@ -125,24 +125,30 @@ pub(super) struct Faults {
     pub(super) violations: usize,
     /// The places where an input meets records derived from itself in an undefined order.
     pub(super) races: usize,
-    pub(super) tolerated: usize,
+    pub(super) minor: usize,
     pub(super) other_hazards: usize,
     /// The sinks that are rejected because other tasks write their topic too.
     pub(super) output_errors: usize,
-    /// The errors other than those and races.
+    /// The errors other than those, races and minor hazards.
     pub(super) other_errors: usize,
+    /// Whether a fault justifies a topic that can change a value.
+    pub(super) allows_lossy_topics: bool,
 }
 
 impl TopologyWriter {
     pub(super) fn faults(&self) -> Faults {
-        let is_other = |hazard: &&Hazard| !hazard.is_race && !hazard.is_tolerated();
+        let is_other = |hazard: &&Hazard| !hazard.is_race && !hazard.is_minor;
         let errors = || self.open_hazards().filter(is_other);
         let output_errors = errors().filter_map(Hazard::unordered_sink).count();
         let violations = self.violations.len().min(1);
+        // The topics of a deployed topology with `Risk::Feedback` were chosen as if it accepted races.
+        let counts_races = !self.accepted.contains(&Risk::Feedback);
+        let has_race = counts_races && self.open_hazards().any(|hazard| hazard.is_race);
         Faults {
             violations,
+            allows_lossy_topics: violations > 0 || has_race || errors().next().is_some(),
             races: self.hazards.iter().filter(|hazard| hazard.is_race).count(),
-            tolerated: self.hazards.iter().filter(|hazard| hazard.is_tolerated()).count(),
+            minor: self.hazards.iter().filter(|hazard| hazard.is_minor).count(),
             other_hazards: self.hazards.iter().filter(is_other).count(),
             output_errors,
             other_errors: violations + errors().count() - output_errors,
@@ -170,8 +176,7 @@ impl TopologyWriter {
     }
 
     pub(super) fn hazard_errors(&self) -> impl Iterator<Item = Violation> {
-        let is_error =
-            |hazard: &&Hazard| (self.event_time.exact && !hazard.is_tolerated()) || hazard.severity == Severity::Error;
+        let is_error = |hazard: &&Hazard| self.event_time.exact || hazard.severity == Severity::Error;
         self.open_hazards()
             .filter(is_error)
             .map(|hazard| hazard.to_violation(self))
@@ -180,18 +185,8 @@ impl TopologyWriter {
     pub(super) fn warnings(&self) -> Vec<String> {
         let open = self
             .open_hazards()
-            .filter(|hazard| matches!(hazard.severity, Severity::Warning | Severity::Tolerated));
-        let warnings = open.map(|hazard| match hazard.severity {
-            Severity::Tolerated => hazard.site(self).append_location(hazard.text.clone()),
-            _ => hazard.site.append_location(hazard.text.clone()),
-        });
-        // Released programs build with `Risk::Feedback` and a race, so they cannot be rejected. But if they also read
-        // their own output, that may be all that they meant to accept.
-        let has_cycle = |hazard: &Hazard| hazard.risk == Some(Risk::Feedback) && !hazard.is_race;
-        let hides_races = self.event_time.exact && self.hazards.iter().any(has_cycle);
-        let hidden = self.hazards.iter().filter(|hazard| hazard.is_race && hides_races);
-        warnings
-            .chain(hidden.map(|hazard| hazard.site(self).append_location(hazard.text.clone())))
+            .filter(|hazard| hazard.severity == Severity::Warning);
+        open.map(|hazard| hazard.site.append_location(hazard.text.clone()))
             .collect()
     }
 }
@@ -220,6 +215,28 @@ impl Builder {
             .any(|known| known.site == hazard.site && known.text == hazard.text)
         {
             self.hazards.push(hazard);
+        }
+    }
+
+    /// Checks the key type of an operator that keeps state for each key, and so drops the records without one.
+    #[track_caller]
+    pub(crate) fn check_key_is_not_nullable<K: 'static>(&mut self, name: &Arc<str>, key: &SharedSerde<K>) {
+        self.reject_nullable(name, key, NULLABLE_KEY);
+    }
+
+    /// Like [`check_key_is_not_nullable`](Self::check_key_is_not_nullable), for the groups of a table.
+    #[track_caller]
+    pub(crate) fn check_group_is_not_nullable<K: 'static>(&mut self, name: &Arc<str>, group: &SharedSerde<K>) {
+        self.reject_nullable(name, group, NULLABLE_GROUP);
+    }
+
+    #[track_caller]
+    fn reject_nullable<K: 'static>(&mut self, name: &Arc<str>, key: &SharedSerde<K>, message: &str) {
+        if self.event_time.exact {
+            let key = key.clone();
+            // A key that is always null has a rejection of its own.
+            let is_nullable = move || key.null().is_some() && !is_always_null(&key);
+            self.violation_if(name, message.to_owned(), Box::new(is_nullable));
         }
     }
 

@@ -10,7 +10,7 @@ use super::{
     BuildError, CallSite, GraphId, GraphNode, SourceTopics, Step, Topology, TopologyConfig, TopologyWriter, Violation,
     ViolationKind, build,
     direct_branches::{Branch, PrepareTopic},
-    serdes::Serdes,
+    serdes::{Serdes, late_serde},
 };
 
 /// Shared by the builder and all handles.
@@ -212,7 +212,11 @@ impl Builder {
         Some(CheckedSerde::around(serde.clone(), Checks::new(true)))
     }
     /// Registers the serde used for `T` where none is given or inherited. Replaces the default of the type.
+    #[track_caller]
     pub(crate) fn set_default_serde<T: 'static>(&mut self, serde: SharedSerde<T>) {
+        if self.event_time.exact && self.serdes.is_too_late(&serde) {
+            self.violation(&"default_serde".into(), late_serde(std::any::type_name::<T>()));
+        }
         self.serdes.choose(serde);
     }
     /// Registers the type's `DefaultSerde`, for use where no serde is given or inherited.

@@ -377,8 +377,7 @@ impl Topology {
     }
     /// Returns likely mistakes that do not prevent the topology from running, such as a processor with a store after a key
     /// change. An application logs them when it starts, and the test driver prints them. An
-    /// [exact](crate::stream::StreamsBuilder::exact) topology rejects such mistakes instead, except for the one that
-    /// [`Risk::Feedback`] describes.
+    /// [exact](crate::stream::StreamsBuilder::exact) topology rejects such mistakes instead, and has no warnings.
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
     }

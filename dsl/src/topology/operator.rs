@@ -55,7 +55,7 @@ pub(crate) enum Updates {
     Last,
     /// It selects, accumulates or has an effect.
     Every,
-    /// Like `Every`, but released programs build without that need being met, so no rule may reject them for it.
+    /// Like `Every`, but the hazard of a missing update is minor; see `Hazard::is_minor`.
     Observed,
 }
 

@@ -14,10 +14,6 @@ pub enum Risk {
     /// The topology reads a topic that it writes, and does not wait for those records. They can arrive after later input,
     /// after timers have fired, and after their windows have closed. In a cycle, all other records keep their order and
     /// the clock, but windows, joins and `suppress` beside the cycle stay behind by its [holds](super::EventTime#holds).
-    ///
-    /// It also covers a table whose updates return to it, or a store that is used before and after a repartition. The
-    /// order in which their records meet is then undefined. In a topology that also reads its own output, that remains
-    /// a [warning](super::Topology::warnings).
     Feedback,
     /// A record sees a global table or store as it is at the time of processing.
     UnversionedGlobalTable,
@@ -44,6 +40,12 @@ pub enum Risk {
     ///
     /// It never causes a rejection. Unless it is accepted, records that are behind their partition are counted and logged.
     ArrivalOrder,
+    /// An input meets records derived from itself in an undefined order, as in a table whose updates return to it, or a store
+    /// that is used before and after a repartition.
+    Race,
+    /// `deduplicate` sends a computed value through its topics in serialized form, so the value loses any field that its serde
+    /// skips. If your serdes read back every field, this changes no value.
+    SkippedFields,
 }
 
 impl Risk {

@@ -25,7 +25,7 @@ pub(crate) struct Choices {
     declined: BTreeSet<Arc<str>>,
     /// The operators that have asked for a round trip.
     requested: Rc<RefCell<BTreeSet<Arc<str>>>>,
-    is_rejected_otherwise: bool,
+    allows_lossy_topics: bool,
 }
 
 impl TopologyWriter {
@@ -39,10 +39,10 @@ impl TopologyWriter {
         !self.choices.declined.contains(operator)
     }
 
-    /// Whether a value may go through its serde, as in `repartition()`. A topology that builds without that may rely on a
-    /// field that the serde skips.
+    /// Whether a value may go through its serde, as in `repartition()`. A program may rely on a field that the
+    /// serde skips.
     pub(crate) fn may_add_lossy_topics(&self) -> bool {
-        self.choices.is_rejected_otherwise
+        self.choices.allows_lossy_topics
     }
 }
 
@@ -66,14 +66,14 @@ struct Trial<'a> {
 pub(super) fn best(builder: &Builder, write: Write<'_>) -> Attempt {
     let plain = with_round_trips(write, &[], Choices::default()).result;
     let faults = plain.faults;
-    if !builder.event_time.exact || faults.races + faults.output_errors + faults.tolerated == 0 {
+    if !builder.event_time.exact || faults.races + faults.output_errors + faults.minor == 0 {
         return plain;
     }
     let branches = direct_branches::candidates(builder).map(Candidate::Branch);
     let outputs = shared_outputs::candidates(builder, &plain).map(Candidate::Output);
     let all = Vec::from_iter(branches.chain(outputs));
     let choices = Choices {
-        is_rejected_otherwise: plain.errors().next().is_some(),
+        allows_lossy_topics: faults.allows_lossy_topics,
         ..Choices::default()
     };
     let mut search = Search {
@@ -127,7 +127,7 @@ impl<'a> Search<'a> {
             faults.races,
             faults.output_errors,
             faults.other_hazards.max(plain.other_hazards),
-            faults.tolerated,
+            faults.minor,
         ]
     }
 

@@ -1,6 +1,7 @@
 //! Resolves the serde of a type where none is given.
 use std::{
     any::{Any, TypeId, type_name},
+    cell::RefCell,
     collections::HashMap,
     rc::Rc,
     sync::Arc,
@@ -24,6 +25,8 @@ pub(super) struct Serdes {
     /// The serde for `Option<T>` of each chosen type `T`.
     nullable: HashMap<TypeId, AnySerde>,
     deferred_serdes: Vec<MissingSerde>,
+    /// For each type that an operator has asked for, whether one has got a serde. A placeholder does not count.
+    lookups: RefCell<HashMap<TypeId, bool>>,
 }
 
 struct MissingSerde {
@@ -49,8 +52,21 @@ impl Serdes {
         self.type_defaults.entry(type_id).or_insert(serde.into());
     }
 
+    /// Whether an earlier operator would have behaved differently with this serde: it has taken another, or has found none and
+    /// so recognizes no null.
+    pub(super) fn is_too_late<T: 'static>(&self, serde: &SharedSerde<T>) -> bool {
+        let was_found = self.lookups.borrow().get(&TypeId::of::<T>()).copied();
+        was_found.is_some_and(|was_found| was_found || serde.null().is_some())
+    }
+
     pub(super) fn get<T: 'static>(&self) -> Option<SharedSerde<T>> {
-        self.find(TypeId::of::<T>())?.downcast_ref().cloned()
+        self.look_up(TypeId::of::<T>())?.downcast_ref().cloned()
+    }
+
+    fn look_up(&self, wanted: TypeId) -> Option<AnySerde> {
+        let found = self.find(wanted);
+        self.lookups.borrow_mut().insert(wanted, found.is_some());
+        found
     }
 
     fn find(&self, wanted: TypeId) -> Option<AnySerde> {
@@ -71,7 +87,9 @@ impl Serdes {
     /// type.
     #[track_caller]
     pub(super) fn get_or_defer<T: 'static>(&mut self, name: &Arc<str>, is_checked: bool) -> SharedSerde<T> {
-        if let Some(known) = self.get::<T>() {
+        if self.find(TypeId::of::<T>()).is_some()
+            && let Some(known) = self.get::<T>()
+        {
             return known;
         }
         let deferred = Arc::new(CheckedSerde::<T>::placeholder(Checks::new(is_checked)));
@@ -132,6 +150,15 @@ pub(crate) fn no_serde(type_name: &str) -> String {
         ),
     };
     format!("no serde for `{type_name}`: {advice}")
+}
+
+/// Describes a call of `default_serde` that [`is_too_late`](Serdes::is_too_late).
+pub(super) fn late_serde(type_name: &str) -> String {
+    format!(
+        "an earlier operator has already chosen how to read and write `{}`; move this call before the first source, or, if that \
+         operator must keep its format, remove the call and pass the serde to the later ones with key_serde or value_serde",
+        without_modules(type_name)
+    )
 }
 
 /// Strips modules, because paths such as `alloc::vec::Vec` or `shop::main::Order` do not resolve in the user's code.

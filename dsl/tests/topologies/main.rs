@@ -12,6 +12,7 @@ mod empty_groups;
 mod handlers;
 mod headers;
 mod naming;
+mod nulls;
 mod once;
 mod optimization;
 mod own_serdes;

@@ -19,23 +19,27 @@ async fn accepting_a_cycle_does_not_accept_a_race() {
 }
 
 #[test]
-fn a_race_that_no_topic_can_remove_is_a_warning_beside_a_cycle() {
-    let managers = |output: &str| {
-        exact(|b| {
-            b.accept(Risk::Feedback);
-            let staff = b.table::<String, String>("in");
-            let reports = staff
-                .to_stream()
-                .filter_map(|name, manager| Some((manager.clone()?, name.clone())));
-            reports.join(&staff, |name, _| name.clone()).to(output);
-        })
+fn a_race_that_no_topic_can_remove_is_rejected_beside_a_cycle() {
+    let managers = |risks: &[Risk], is_copied: bool| {
+        let builder = StreamsBuilder::exact();
+        risks.iter().for_each(|risk| builder.accept(*risk));
+        let staff = builder.table::<String, String>("in");
+        let reports = staff
+            .to_stream()
+            .filter_map(|name, manager| Some((manager.clone()?, name.clone())));
+        let staff = match is_copied {
+            true => staff.to_stream().repartition().to_table_opt(),
+            false => staff,
+        };
+        reports.join(&staff, |name, _| name.clone()).to("in");
+        builder.build().map_err(|error| error.to_string())
     };
-    let warnings = managers("in").warnings().concat();
-    assert!(
-        warnings.contains("meet in the store") && warnings.contains("cycles.rs"),
-        "{warnings}"
-    );
-    assert!(managers("out").warnings().is_empty());
+    let error = managers(&[Risk::Feedback], false).unwrap_err();
+    let parts = ["meet in the store", "cycles.rs", "builder.accept(Risk::Race);"];
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+    assert!(managers(&[Risk::Race], false).unwrap_err().contains("Risk::Feedback"));
+    managers(&[Risk::Feedback, Risk::Race], false).unwrap();
+    managers(&[Risk::Feedback], true).unwrap();
 }
 
 fn expired(cases: &KStream<String, String>) -> KStream<String, String> {

@@ -199,11 +199,12 @@ async fn a_duplicate_request_gets_no_result_also_after_an_upgrade() {
     let (site, within) = (Site::new(3), hours(1));
     site.env.cluster.create_request_topics(&["requests"], 3).unwrap();
     let requests = |builder: &StreamsBuilder| builder.requests(Consumed::<String, i64>::topic("requests"), "out");
-    let old = exact(|builder| {
-        let once = (requests(builder).flat_map_values(|n| [Opaque(*n)])).deduplicate_with(|_, n| n.0, within, "once");
-        once.map_values(|n| n.0).reply();
+    let define = |builder: &StreamsBuilder| requests(builder).deduplicate_with(|_, n| *n, within, "once").reply();
+    let old = crate::support::site::topology(|builder| {
+        builder.event_time(EventTime::ordered());
+        define(builder);
     });
-    let new = exact(|builder| requests(builder).deduplicate_with(|_, n| *n, within, "once").reply());
+    let new = exact(define);
     // The ID of a request, its key and value, and whether it gets a result.
     let before = [("1", "a", 1, true)];
     let after = [
@@ -266,7 +267,9 @@ async fn the_last_windows_downstream_close_when_idle_and_at_finish() {
             if closes_when_idle {
                 builder.event_time(EventTime::default().close_when_idle(seconds(1)));
             }
-            let grouped = once(&input(builder, Shape::Plain), Shape::Plain).group_by_key();
+            let grouped = once(&input(builder, Shape::Plain), Shape::Plain)
+                .drop_null_keys()
+                .group_by_key();
             let windows = grouped.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(0)));
             let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
             counts.map(|window, count| (window.key.clone(), *count)).to("out");
@@ -293,15 +296,12 @@ fn equal_floats_are_one_id() {
     assert_eq!(super::implied::drive(&driver, &[(3, 0), (-3, 1), (10, 2)]), [3, 10]);
 }
 
-/// A value without a serde. After `flat_map_values`, `build()` then gives the topology of earlier releases.
-struct Opaque(i64);
-
-fn earlier(builder: &StreamsBuilder) -> Stream {
-    let opaque = builder
-        .stream::<Option<String>, i64>("in")
-        .flat_map_values(|value| [Opaque(*value)]);
-    let once = opaque.deduplicate_with(|_, value| id(value.0), millis(WITHIN_MS.unsigned_abs()), "once");
-    once.map_values(|value| value.0)
+/// Returns the topology that earlier releases gave an exact `deduplicate`, which keeps each ID in the task of its record.
+fn earlier(then: impl FnOnce(&Stream)) -> Topology {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered());
+    then(&once(&input(&builder, Shape::Plain), Shape::Plain));
+    builder.build().unwrap()
 }
 
 #[tokio::test]
@@ -311,9 +311,8 @@ async fn stored_ids_count_in_every_partition_after_an_upgrade() {
         let store = Processing::new().with_store(Store::<i64, i64>::key_value("values"));
         stream.process_values_with(|| StoreValues, store).to("out");
     };
-    let old = exact(|builder| count(&earlier(builder)));
+    let old = earlier(count);
     let new = exact(|builder| count(&once(&input(builder, Shape::Plain), Shape::Plain)));
-    assert!(old.warnings()[0].contains("default_serde"), "{:?}", old.warnings());
     let round = |key: &str, time| Vec::from_iter((1..=12).map(|n| event("in", &format!("{key}{n}"), n, time + n)));
     let site = Site::new(3);
     site.run(&old, &round("old", 0)).await;
@@ -341,7 +340,7 @@ impl FixedKeyProcessor<Option<String>, i64, i64> for StoreValues {
 
 #[tokio::test]
 async fn stored_ids_count_after_a_change_to_per_key() {
-    let (site, old) = (Site::new(3), exact(|builder| earlier(builder).to("out")));
+    let (site, old) = (Site::new(3), earlier(|once| once.to("out")));
     site.run(&old, &[event("in", "a", 1, 0)]).await;
     let events = [
         event("in", "a", 1, 10),
@@ -358,7 +357,7 @@ fn an_upgrade_during_a_backlog_neither_loses_nor_repeats_a_record() {
     // Each record is sent twice with the same key, so both versions must drop the second. Each ID returns when it has expired.
     let twice = |n: i64| [0, 50].map(|delay| event("in", &format!("k{}", n % 7), 1 + n % 12, 1_000 * n + delay));
     let events = Vec::from_iter((0..120).flat_map(twice));
-    let old = exact(|builder| earlier(builder).to("out"));
+    let old = earlier(|once| once.to("out"));
     for ms in [1_500, 3_000] {
         let output = upgraded(&old, &topology(Shape::Plain), &events, millis(ms));
         assert_eq!(comparable(output), expected(Shape::Plain, &events), "{ms}");
@@ -371,6 +370,7 @@ async fn results_wait_for_the_table_and_the_stream_that_they_meet() {
         let other = builder.stream::<Option<String>, i64>("other");
         let merged = once(&input(builder, Shape::Plain), Shape::Plain).merge(&other);
         merged
+            .drop_null_keys()
             .group_by_key()
             .reduce(|sum, n| (3 * sum + n) % 1_000)
             .to_stream()
@@ -384,24 +384,52 @@ async fn results_wait_for_the_table_and_the_stream_that_they_meet() {
 }
 
 #[test]
-fn a_store_on_both_sides_gives_a_warning_and_leaves_other_operators_exact() {
-    let topology = exact(|builder| {
+fn a_store_on_both_sides_is_rejected_and_leaves_other_operators_exact() {
+    let build = |shape| {
+        let builder = StreamsBuilder::exact();
         builder.add_state_store(Store::<i64, i64>::key_value("values"));
         let keep = |stream: &Stream| stream.process_values_with(|| StoreValues, Processing::new().store("values"));
-        keep(&once(&keep(&builder.stream("in")), Shape::Plain)).to("out");
+        keep(&once(&keep(&builder.stream("in")), shape)).to("out");
         builder
             .stream::<String, i64>("other")
             .deduplicate_with(|_, n| *n, hours(1), "exact")
             .to("more");
-    });
-    let [warning] = topology.warnings() else {
-        panic!("{:?}", topology.warnings())
+        builder.build()
     };
+    let error = build(Shape::Plain).unwrap_err();
+    let [violation] = &error.violations[..] else {
+        panic!("{error}")
+    };
+    let parts = [
+        "once would find a duplicate only in the partition",
+        "deduplicate_per_key",
+        "deduplication.rs",
+    ];
+    assert!(parts.iter().all(|part| violation.message.contains(part)), "{error}");
+    assert!(build(Shape::PerKey).unwrap().describe().contains("exact-by-id-store"));
+}
+
+#[test]
+fn a_computed_value_without_a_serde_needs_one() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Number(i64);
+    let build = |is_fixed: bool| {
+        let builder = StreamsBuilder::exact();
+        if is_fixed {
+            builder.default_serde::<Number>(json());
+            builder.accept(Risk::SkippedFields);
+        }
+        let numbers = builder.stream::<String, i64>("in").flat_map_values(|n| [Number(*n)]);
+        numbers.deduplicate(|_, n| n.0, hours(1)).map_values(|n| n.0).to("out");
+        builder.build().map_err(|error| error.to_string())
+    };
+    let error = build(false).unwrap_err();
     assert!(
-        warning.starts_with("once finds a duplicate only in the partition"),
-        "{warning}"
+        error.contains("default_serde") && error.contains("Risk::SkippedFields"),
+        "{error}"
     );
-    assert!(topology.describe().contains("exact-by-id-store"));
+    let driver = TopologyTestDriver::new(&build(true).unwrap()).unwrap();
+    assert_eq!(super::implied::drive(&driver, &[(3, 0), (3, 1), (4, 2)]), [3, 4]);
 }
 
 #[test]

@@ -61,11 +61,11 @@ fn an_older_update_does_not_revive_a_key_that_was_deleted_at_its_own_time() {
 }
 
 #[test]
-fn null_keys_pass_a_repartition_and_are_counted_before_an_aggregation() {
+fn null_keys_pass_a_repartition_and_are_counted_before_a_join() {
     let results = drivers(|b| {
         let keyless = input(b).select_key(|_, _| None::<String>);
         keyless.repartition().to("out");
-        drop(keyless.group_by_key().count());
+        drop(keyless.join(&b.table::<Option<String>, i64>("rows"), |n, _| *n));
     });
     let results = results.map(|driver| {
         driver.pipe("in", "a".to_owned(), 1_i64).unwrap();

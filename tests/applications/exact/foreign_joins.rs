@@ -431,14 +431,10 @@ fn results_that_meet_their_own_table_need_a_repartition() {
     };
     let filter: fn(&Updates) = |updates| updates.filter(|_, value| is_odd(value)).to("out");
     let split: fn(&Updates) = |updates| updates.split().branch(|_, value| is_odd(value)).to("out");
-    assert!(
-        build(false, false, filter)
-            .unwrap_err()
-            .to_string()
-            .contains("repartition()")
-    );
-    // Earlier releases have accepted this one.
-    assert!(build(false, false, split).unwrap().contains("repartition()"));
+    for select in [filter, split] {
+        let error = build(false, false, select).unwrap_err().to_string();
+        assert!(error.contains("repartition()"), "{error}");
+    }
     for (is_repartitioned, select) in [(true, filter), (true, split), (false, filter), (false, split)] {
         assert_eq!(build(is_repartitioned, !is_repartitioned, select).unwrap(), "");
     }

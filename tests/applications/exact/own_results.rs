@@ -173,7 +173,7 @@ struct Message(String);
 fn counts_with_race(is_accepted: bool) -> Topology {
     exact(|b| {
         if is_accepted {
-            b.accept(Risk::Feedback);
+            b.accept(Risk::Race);
         }
         b.event_time(EventTime::default().max_delay(millis(50)));
         let latest = b.table_with::<String, String>("in", "latest");

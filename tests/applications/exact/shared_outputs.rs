@@ -127,7 +127,7 @@ fn a_table_keeps_its_cache_if_no_other_sink_can_write_its_topic() {
 }
 
 #[test]
-fn a_dynamic_sink_that_can_overtake_another_sink_is_a_warning() {
+fn a_dynamic_sink_that_can_overtake_another_sink_cannot_choose_its_topic() {
     type Stream = KStream<String, i64>;
     /// Writes `out`, and returns the stream of a second sink.
     type Delay = fn(&StreamsBuilder, Stream) -> Stream;
@@ -155,24 +155,31 @@ fn a_dynamic_sink_that_can_overtake_another_sink_is_a_warning() {
         }),
     ];
     for (cause, delay) in delays {
-        let [dynamic, advised] = [true, false].map(|is_dynamic| {
-            exact(|b| {
+        let pipe = |chosen: Option<&'static str>, risk: Option<Risk>| {
+            let topology = exact(|b| {
+                risk.into_iter().for_each(|risk| b.accept(risk));
                 let input = delay(b, b.stream("in"));
-                match is_dynamic {
-                    true => input.to_dynamic(|_, _| "out".to_owned()),
-                    false => input.to("out"),
+                match chosen {
+                    Some(topic) => input.to_dynamic(move |_, _| topic.to_owned()),
+                    None => input.to("out"),
                 }
-            })
-        });
-        let warnings = dynamic.warnings().concat();
-        assert!(
-            warnings.contains("chooses the topic out") && warnings.contains(cause),
-            "{cause}: {warnings}"
-        );
-        assert_eq!(advised.warnings(), [""; 0], "{cause}");
-        // Released programs make this choice, so it must not be refused.
-        let driver = TopologyTestDriver::new(&dynamic).unwrap();
-        driver.pipe("in", "a".to_owned(), 1_i64).unwrap();
-        assert_eq!(driver.read::<String, i64>("out").unwrap().len(), 2, "{cause}");
+            });
+            assert_eq!(topology.warnings(), [""; 0], "{cause}");
+            let driver = TopologyTestDriver::new(&topology).unwrap();
+            let piped = driver
+                .pipe("in", "a".to_owned(), 1_i64)
+                .map_err(|error| error.to_string());
+            piped.map(|()| driver.read::<String, i64>("out").unwrap().len())
+        };
+        let error = pipe(Some("out"), None).unwrap_err();
+        let parts = ["has chosen the topic out", cause, "shared_outputs.rs"];
+        assert!(parts.iter().all(|part| error.contains(part)), "{cause}: {error}");
+        let risks = [Risk::OutputOrder, Risk::Reordering, Risk::IntermediateResults];
+        let offered = risks
+            .into_iter()
+            .find(|risk| error.contains(&format!("Risk::{risk:?}")));
+        assert_eq!(pipe(Some("out"), offered), Ok(2), "{cause}");
+        assert_eq!(pipe(None, None), Ok(2), "{cause}");
+        assert_eq!(pipe(Some("unshared"), None), Ok(1), "{cause}");
     }
 }

@@ -97,16 +97,16 @@ async fn deduplicate_takes_serdes_that_only_read_or_only_write() {
 }
 
 #[tokio::test]
-async fn a_value_that_cannot_be_computed_again_stays_in_its_task_with_a_warning() {
+async fn a_value_that_cannot_be_computed_again_travels_only_if_it_may_lose_a_field() {
     let payments = |b: &StreamsBuilder| numbers(b, "in").flat_map_values(|n| [payment(n)]);
-    let (topology, events) = (exact(|b| write_scores(&once(&payments(b)))), events(["in"; 2]));
-    assert_eq!(on_driver(&topology, &events), originals(&events));
-    assert!(topology.warnings().concat().contains("call repartition() before it"));
+    let (builder, events) = (StreamsBuilder::exact(), events(["in"; 2]));
+    write_scores(&once(&payments(&builder)));
+    let error = builder.build().unwrap_err().to_string();
+    assert!(error.contains("builder.accept(Risk::SkippedFields);"), "{error}");
 
     let advised = exact(|b| {
-        once(&payments(b).repartition())
-            .map_values(|payment| payment.id)
-            .to("out")
+        b.accept(Risk::SkippedFields);
+        once(&payments(b)).map_values(|payment| payment.id).to("out")
     });
     assert_eq!(advised.warnings(), [""; 0]);
     assert_eq!(on_cluster(&advised, &events, 3).await.values().flatten().count(), 20);
@@ -115,7 +115,7 @@ async fn a_value_that_cannot_be_computed_again_stays_in_its_task_with_a_warning(
 #[tokio::test]
 async fn a_direct_branch_keeps_a_skipped_field() {
     let topology = exact(|b| {
-        b.accept(Risk::Feedback);
+        b.accept(Risk::Race);
         let input = numbers(b, "in");
         let counts = input.group_by(|key, _| key.clone()).count();
         let payments = input.map_values(payment);

@@ -200,7 +200,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
 
     /// Calls an [`AsyncProcessor`] for each record, and forwards its outputs with the record's key. The state is in a
     /// queryable key-value store with the operator's name. The stream is repartitioned first if its key may have changed.
-    /// Records with a null key are dropped and counted.
+    /// Records with a null key are dropped and counted, so an exact topology rejects a key that can be null.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;

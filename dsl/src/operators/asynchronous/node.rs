@@ -69,6 +69,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let value = builder.resolve_serde(&name, value.as_ref(), self.value_serde.as_ref());
         let mut stores = vec![held_store(&name, &key)];
         if let Some(state) = kind.state.clone() {
+            builder.check_key_is_not_nullable(&name, &key);
             let store = Store::<K, S>::key_value(name.clone()).with(key.clone(), state);
             stores.push(store.resolve(&mut builder));
         }

@@ -28,7 +28,8 @@ use crate::{
     store::Store,
     stream::{KStream, SinkOptions, factory, sink_factory, source_factory_without_key_bytes},
     topology::{
-        Builder, GraphNode, Hazard, InternalTopic, Operator, SinkTarget, Step, StoreBuilder, TopicKind, TopologyWriter,
+        Builder, GraphNode, Hazard, InternalTopic, Operator, Risk, SinkTarget, Step, StoreBuilder, TopicKind,
+        TopologyWriter,
         keys::{Content, KeyFormat},
     },
     window::whole_millis,
@@ -174,8 +175,10 @@ impl<K: 'static, V: 'static> Deduplication<K, V> {
             }
             Scope::Topology(serdes, route) => {
                 let carrier = Carrier::new(writer, parents, serdes.clone());
-                if !carrier.is_lossless() || !writer.may_add_round_trip(name) {
-                    let hazard = only_in_task(name, carrier.is_lossless(), carrier.has_serdes());
+                let accepts_loss = carrier.has_serdes() && writer.accepted.contains(&Risk::SkippedFields);
+                let can_travel = carrier.is_lossless() || accepts_loss;
+                if !can_travel || !writer.may_add_round_trip(name) {
+                    let hazard = only_in_task(name, can_travel, carrier.has_serdes());
                     writer.hazards.push(hazard);
                     return self.write_stage(writer, (name, parents), store, None, in_task);
                 }
@@ -256,25 +259,26 @@ pub(super) fn record_serdes<K: 'static, V: 'static>(
     })
 }
 
-fn only_in_task(name: &Arc<str>, is_lossless: bool, has_serdes: bool) -> Hazard {
-    let cause = match (is_lossless, has_serdes) {
+fn only_in_task(name: &Arc<str>, can_travel: bool, has_serdes: bool) -> Hazard {
+    let cause = match (can_travel, has_serdes) {
         (true, _) => {
             "its results meet a store or records that do not wait for them, or another topic has one of its names; call \
              repartition() on the other branch, join a copy of a table that is also joined upstream, or rename it"
         }
         (false, true) => {
             "its values depend on more than `map_values` and their source record, and a topic would lose any field that \
-             their serde skips; call repartition() before it if there is none"
+             their serde skips; if there is none, add `builder.accept(Risk::SkippedFields);`"
         }
         (false, false) => {
-            "its key or value type has no serde; call `builder.default_serde(..)` first, and repartition() before it"
+            "its key or value type has no serde; call `builder.default_serde(..)` first, and add \
+             `builder.accept(Risk::SkippedFields);`"
         }
     };
     let text = format!(
-        "{name} finds a duplicate only in the partition of its original, because {cause}, or use deduplicate_per_key if \
+        "{name} would find a duplicate only in the partition of its original, because {cause}, or use deduplicate_per_key if \
          duplicates have the same key"
     );
-    Hazard::tolerated(name, text)
+    Hazard::new(name, text).minor_if(true)
 }
 
 /// Adds the topic by ID and the operator that reads it, and returns the name of that operator.

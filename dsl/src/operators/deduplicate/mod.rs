@@ -35,9 +35,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// The record returns unchanged, also with a field that its serde skips. Unless its key and value are numbers, strings
     /// or bytes, the source record travels in its place, and `map_values` and `filter_map_values` upstream are called again.
     ///
-    /// `build()` omits these topics and warns if such a value comes from another operator, such as a join or
-    /// `flat_map_values`: call [`repartition`](Self::repartition) first. It does so too if the results meet a store that
-    /// their own input writes. The next section then applies.
+    /// If such a value comes from another operator, such as a join or `flat_map_values`, it must travel serialized. `build()`
+    /// then requires [`Risk::SkippedFields`](crate::topology::Risk::SkippedFields). It also fails if the results meet a
+    /// store that their own input writes.
     ///
     /// # Under `StreamsBuilder::new()`
     ///

@@ -133,6 +133,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
         let key = builder.resolve_serde(&self.name, self.key.as_ref(), inherited);
         let value = builder.resolve_serde(&self.name, self.value.as_ref(), None);
         builder.check_not_always_null(&self.name, Some(&key));
+        builder.check_key_is_not_nullable(&self.name, &key);
         let timers = timer_store(builder, &format!("{}-timers", self.name).into(), Some(&key));
         let mut state = Store::<K, V>::timestamped_key_value(self.name.clone())
             .with(key, value)
@@ -151,7 +152,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
 
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Calls `f` with the state of the key, for each record and each timer. The stream is repartitioned if its key may have
-    /// changed. Records with a null key are dropped and counted.
+    /// changed. Records with a null key are dropped and counted, so an exact topology rejects a key that can be null.
     ///
     /// The state starts as `S::default()`, and is deleted when it returns to that value. If `f` panics, the call changes no
     /// state or timer and emits nothing.

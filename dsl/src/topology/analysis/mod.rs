@@ -96,11 +96,9 @@ impl Checked {
 }
 
 impl Analysis {
-    /// Also extends the retention of stores whose clocks lag, and adds the warnings that no other attempt could remove.
+    /// Also extends the retention of stores whose clocks lag.
     pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology], checked: Checked) -> Self {
         let exact_rules = exact_rules::plan(&checked.plan(writer));
-        let warnings = rules::overtaken_by_choice(&checked.plan(writer));
-        writer.hazards.extend(warnings);
         let Checked { time, order, .. } = checked;
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);

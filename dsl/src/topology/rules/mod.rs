@@ -9,7 +9,7 @@ mod speed;
 mod stores;
 mod time;
 
-pub(super) use outputs::{overtaken_by_choice, refused_topics};
+pub(super) use outputs::refused_topics;
 
 use super::{
     Hazard, Nodes, OrderPlan, TopologyWriter,

@@ -102,43 +102,27 @@ fn overtaken(plan: &Plan<'_>, sink: usize, first: usize) -> Option<Hazard> {
     };
     let text =
         format!("the records of {name} and of an earlier sink can reach one topic in any order, because {cause}");
-    Some(Hazard::tolerated(name, risk.offer(&text)).unless_accepted(risk))
+    Some(Hazard::new(name, text).minor_if(true).unless_accepted(risk))
 }
 
-/// Warns about the topics that a dynamic sink may choose, although its records and those of a `to` can overtake each other.
+/// Returns the risk and the cause if the records of a dynamic sink and of a `to` in the same tasks can overtake each other.
 ///
-/// These hazards must not decide which topics are added, because the sink may never make that choice.
-pub(crate) fn overtaken_by_choice(plan: &Plan<'_>) -> Vec<Hazard> {
-    let (writer, nodes, mut found) = (plan.writer, plan.nodes, Vec::new());
-    let outputs = || (0..nodes.len()).filter(|n| writer.event_time.exact && writer.is_output(&nodes[*n]));
-    let is_unobserved = |source: &usize| !nodes[*source].topic_kind().is_some_and(TopicKind::is_observed);
-    let skips_updates = |sink: usize| plan.flows[sink].unsettled_records.iter().any(is_unobserved);
-    for sink in outputs().filter(|n| nodes[*n].is_dynamic_sink()) {
-        for (other, topic) in outputs().filter_map(|n| Some((n, nodes[n].sink_topic()?.name()))) {
-            let (risk, cause) = if are_in_other_tasks(plan, sink, other) {
-                continue;
-            } else if inputs(plan, sink) != inputs(plan, other) {
-                (Risk::OutputOrder, "a topic that exact() adds")
-            } else if !calls(plan, sink).eq(calls(plan, other)) {
-                (Risk::Reordering, "an async call")
-            } else if all_lanes(plan, sink) != all_lanes(plan, other) || skips_updates(other) {
-                (Risk::IntermediateResults, "a foreign-key join")
-            } else {
-                continue;
-            };
-            let name = &nodes[sink].name;
-            let text = format!(
-                "if {name} chooses the topic {topic}, its records and those of {} can arrive in any order, because of \
-                 {cause}; in that case, filter the records for {topic} and write them with `to`",
-                writer.name_with_location(other)
-            );
-            found.push(Hazard::tolerated(name, risk.offer(&text)).unless_accepted(risk));
-        }
+/// This is no hazard, because the sink may never choose that topic.
+fn overtaken_by_choice(plan: &Plan<'_>, sink: usize, other: usize) -> Option<(Risk, &'static str)> {
+    let is_unobserved = |source: &usize| !plan.nodes[*source].topic_kind().is_some_and(TopicKind::is_observed);
+    let skips_updates = plan.flows[other].unsettled_records.iter().any(is_unobserved);
+    if inputs(plan, sink) != inputs(plan, other) {
+        Some((Risk::OutputOrder, "a topic that exact() adds"))
+    } else if !calls(plan, sink).eq(calls(plan, other)) {
+        Some((Risk::Reordering, "an async call"))
+    } else if all_lanes(plan, sink) != all_lanes(plan, other) || skips_updates {
+        Some((Risk::IntermediateResults, "a foreign-key join"))
+    } else {
+        None
     }
-    found
 }
 
-/// Returns the topics that a dynamic sink must not choose, because `build()` would refuse them in `to`.
+/// Returns the topics that a dynamic sink must not choose, because `build()` would refuse them in `to`, or add a topic.
 pub(crate) fn refused_topics(plan: &Plan<'_>) -> Vec<RefusedTopic> {
     let (writer, nodes, mut refused) = (plan.writer, plan.nodes, Vec::new());
     for sink in (0..nodes.len()).filter(|n| nodes[*n].is_dynamic_sink()) {
@@ -160,15 +144,21 @@ pub(crate) fn refused_topics(plan: &Plan<'_>) -> Vec<RefusedTopic> {
                 "the topology reads, but only repartition topics are ordered; use repartition() instead",
             );
         }
-        let races = |n: &usize| writer.is_output(&nodes[*n]) && are_in_other_tasks(plan, *n, sink);
-        for topic in (0..nodes.len()).filter(races).filter_map(|n| nodes[n].sink_topic()) {
-            refuse(
-                topic,
-                Risk::OutputOrder,
-                &format!(
+        let outputs = (0..nodes.len()).filter(|n| writer.is_output(&nodes[*n]));
+        for (other, topic) in outputs.filter_map(|n| Some((n, nodes[n].sink_topic()?))) {
+            if are_in_other_tasks(plan, other, sink) {
+                let cause = format!(
                     "a `to` writes from other tasks, in any order; use `first.merge(&second).to_dynamic(..)`; {BEFORE_MERGE}"
-                ),
-            );
+                );
+                refuse(topic, Risk::OutputOrder, &cause);
+            } else if let Some((risk, delay)) = overtaken_by_choice(plan, sink, other) {
+                let cause = format!(
+                    "{} writes too, so their records can arrive in any order because of {delay}; filter the records for that \
+                     topic and write them with `to`",
+                    writer.name_with_location(other)
+                );
+                refuse(topic, risk, &cause);
+            }
         }
     }
     refused

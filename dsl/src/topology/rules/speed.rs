@@ -48,7 +48,7 @@ pub(super) fn unsettled_updates(plan: &Plan<'_>, source: usize) -> Option<Hazard
     required.extend(
         (observers.iter()).filter(|n| nodes[**n].operator.updates != Updates::Observed || nodes[**n].has_state()),
     );
-    // Released programs build with these observers: table operators, and the sinks that share a topic.
+    // Table operators, and the sinks that share a topic, observe updates too.
     let has_other_writers = |n: usize| nodes[n].sink_topic().is_some() && same_topic(nodes, n).count() > 1;
     let reached = plan.reached_by(|flow| is_exact && flow.repartitions.contains(&source));
     observers.extend(reached.filter(|n| {
@@ -75,10 +75,7 @@ pub(super) fn unsettled_updates(plan: &Plan<'_>, source: usize) -> Option<Hazard
         (cause, source)
     };
     let text = format!("the results of {names} can depend on processing speed, because {cause}");
-    let hazard = match required.is_empty() {
-        true => Hazard::tolerated(&nodes[source].name, text),
-        false => Hazard::new(&nodes[source].name, text),
-    };
+    let hazard = Hazard::new(&nodes[source].name, text).minor_if(required.is_empty());
     let hazard = hazard.unless_delayed(is_exact.then_some(&nodes[delay].name));
     Some(hazard.unless_accepted(Risk::IntermediateResults))
 }

@@ -48,7 +48,7 @@ pub(super) fn undeclared_hold(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
         plan.time.due_work_nodes.contains(n)
     });
     let direct = reached.iter().copied().find(has_due_work);
-    // The due work of a cogroup belongs to its first part. Released programs reach the others, so those must still build.
+    // The due work of a cogroup belongs to its first part.
     let mut parts = reached.iter().flat_map(|n| operator_parts(plan.nodes, *n));
     let target = direct.or_else(|| parts.find(has_due_work))?;
     let [processor, target] = [index, target].map(|n| plan.writer.name_with_location(n));
@@ -57,10 +57,5 @@ pub(super) fn undeclared_hold(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
          results can differ on a backlog; declare how old they can be with Processing::hold, which is \
          .hold(seconds(0)) if the processor keeps the timestamps"
     );
-    let hazard = if direct.is_some() {
-        Hazard::new
-    } else {
-        Hazard::tolerated
-    };
-    Some(hazard(&plan.nodes[index].name, text))
+    Some(Hazard::new(&plan.nodes[index].name, text).minor_if(direct.is_none()))
 }
