@@ -131,7 +131,11 @@ fn alerts(builder: &StreamsBuilder, orders: &KStream<String, Order>) {
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let builder = StreamsBuilder::exact();
-    let orders = builder.stream(Consumed::<String, Order>::topic("orders").event_time(|order| order.at_ms));
+    let orders = builder.stream(
+        Consumed::<String, Order>::topic("orders")
+            .event_time(|order| order.at_ms)
+            .sort_within(seconds(0)),
+    );
     sales(&builder, &orders);
     alerts(&builder, &orders);
 

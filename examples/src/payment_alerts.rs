@@ -21,7 +21,8 @@ where
 {
     let builder = StreamsBuilder::exact();
     builder.event_time(EventTime::default().close_when_idle(minutes(1)));
-    let payments = builder.stream::<String, _>(Consumed::topic("payments").event_time(|p: &Payment| p.at_ms));
+    let payments = Consumed::topic("payments").event_time(|p: &Payment| p.at_ms);
+    let payments = builder.stream::<String, _>(payments.sort_within(seconds(0)));
     let confirmations = builder.stream::<String, String>("confirmations");
     let by_card = payments
         .select_key(|_, p| p.card.clone())

@@ -241,7 +241,13 @@ async fn a_gap_is_found_by_event_time() {
     let (env, cut_over) = (TestEnv::new(&["in", "out"], 1), ago(DAY));
     env.write("in", (-2_500..5).map(|n| ("a", cut_over + n, cut_over + HOUR)));
     let app = env.app().history("in", file(cut_over - 2, &[cut_over + HOUR]));
-    let version = totals(true, input().event_time(|time| *time).history_before(cut_over));
+    let version = totals(
+        true,
+        input()
+            .event_time(|time| *time)
+            .sort_within(seconds(0))
+            .history_before(cut_over),
+    );
     let error = env.run_as(app, version).await.unwrap_err();
     assert_error(&error, ErrorKind::Configuration, &format!("up to {}", cut_over - 1));
 }

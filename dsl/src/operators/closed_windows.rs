@@ -130,6 +130,7 @@ pub(crate) fn declare_backdating(
         store,
         span,
         grace_ms,
+        states_grace: true,
         holds,
         backdates_ms,
         shape,

@@ -68,6 +68,7 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
             store: self.store.clone(),
             span: Span::Fixed(self.grace_ms),
             grace_ms: self.grace_ms,
+            states_grace: true,
             holds: true,
             backdates_ms: 0,
             shape: Default::default(),

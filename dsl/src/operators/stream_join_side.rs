@@ -73,6 +73,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
         store: plan.left_store.clone(),
         span: Span::Fixed(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
         grace_ms,
+        states_grace: true,
         holds: plan.unmatched_store.is_some(),
         backdates_ms: 0,
         shape: Shape::Join {

@@ -421,6 +421,7 @@ fn declare<K>(store: Arc<str>, rule: &SuppressRule<K>) -> Operator {
         store,
         span,
         grace_ms,
+        states_grace: false,
         holds,
         backdates_ms: 0,
         shape: Default::default(),

@@ -181,6 +181,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         let name = builder.name_consuming_index(consumed.name.name(), SOURCE);
         let (key, value) = consumed.serdes(&name, builder);
         let planned = materialized.plan(builder, &store, Some(&key), Some(&value));
+        consumed.declare_own_time(&source, builder);
         consumed.check_tombstone_time(&name, &value, builder);
         let make_source = consumed.table_source(&key, &value);
         Self {

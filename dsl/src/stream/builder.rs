@@ -222,6 +222,8 @@ impl StreamsBuilder {
         let source = consumed.configure(source_factory(key.clone(), value.clone(), consumed.extractor.clone()));
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
         let repartition = consumed.input_repartition(&name, key.clone(), value.clone());
+        consumed.declare_own_time(&name, &mut inner);
+        let declared_name = name.clone();
         let (source_name, stored_key) = (name.clone(), key.clone());
         let name = repartition.as_ref().map_or(name, |topic| topic.source.clone());
         let write = move |_: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -234,6 +236,7 @@ impl StreamsBuilder {
         let types = std::any::type_name::<(K, V)>();
         inner.stream_sources.push(crate::topology::StreamSource {
             node,
+            name: declared_name,
             topics: consumed.topics,
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,
@@ -437,7 +440,8 @@ impl StreamsBuilder {
     ///
     /// It implies exactly-once, committed input, [strict order](EventTime::ordered), a
     /// [`max_ahead`](Consumed::max_ahead) of one minute, and a repartition between a key change and `to` or a processor
-    /// with a store. Windows must state their grace period. [`build`](Self::build) refuses whatever else can give a wrong
+    /// with a store. Windows must state their grace period, and a source with a time of its own how
+    /// [late](Consumed::sort_within) its records can be. [`build`](Self::build) refuses whatever else can give a wrong
     /// result, and names the fix or the [`Risk`] to [`accept`](Self::accept).
     ///
     /// It also differs from [`new`](Self::new) in these details:

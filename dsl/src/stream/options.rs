@@ -84,6 +84,8 @@ pub struct Consumed<K, V> {
     pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) sort_bound: Option<std::time::Duration>,
     pub(super) written_by: Option<std::sync::Arc<str>>,
+    /// Where the user sets these options, as the end of a sentence.
+    pub(super) place: &'static str,
     pub(crate) errors: SourceErrors,
     pub(crate) cut_over: Option<i64>,
     pub(super) corrector: Option<super::correction::Corrector<K, V>>,
@@ -108,6 +110,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             max_ahead: None,
             sort_bound: None,
             written_by: None,
+            place: "on its Consumed",
             errors: SourceErrors::default(),
             cut_over: None,
             corrector: None,
@@ -194,7 +197,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// exact topology passes it to the handler. This is short for [`timestamps`](Self::timestamps) with a custom extractor.
     ///
     /// An exact topology also passes a record to the handler if its time is a date from 2001 to 2096 in seconds, and its
-    /// Kafka timestamp is a real date. A table must state its [`tombstone_time`](Self::tombstone_time).
+    /// Kafka timestamp is a real date. The source must state [`sort_within`](Self::sort_within) if its order matters, and
+    /// a table its [`tombstone_time`](Self::tombstone_time).
     ///
     /// Under `new()`, a record whose time from `Consumed::event_time` is negative is dropped with a warning, and counts
     /// as `invalid_timestamp`. No error handler is called and no dead letter is written.

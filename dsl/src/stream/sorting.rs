@@ -17,6 +17,9 @@ impl<K, V> Consumed<K, V> {
     /// keeps a copy of them in memory, and beyond 16 MiB for each thread in a file in `state_dir`. A deployment may add or
     /// change the bound, but not the event time of records that are still waiting. To remove it, deploy a bound of zero first.
     ///
+    /// An exact topology requires a bound for a source with [`event_time`](Self::event_time) or another custom extractor, if
+    /// its order can change a result that no stated grace period covers. A bound of zero processes each partition as it is.
+    ///
     /// The topology must be [exact](super::StreamsBuilder::exact) or [ordered](crate::topology::EventTime::ordered).
     /// Requests and global tables cannot be sorted. A sorted table always has its own changelog.
     ///
@@ -79,6 +82,21 @@ impl<K, V> Consumed<K, V> {
         self.written_by = Some(application_id.into().into());
         self.sort_bound.get_or_insert(Duration::ZERO);
         self
+    }
+
+    /// Says in rejections where the user sets these options, for a caller that creates the source itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn options_are_set(mut self, place: &'static str) -> Self {
+        self.place = place;
+        self
+    }
+
+    /// Records that the node `source` takes its time from the records, so that `build` can ask for a bound.
+    pub(crate) fn declare_own_time(&self, source: &Arc<str>, builder: &mut Builder) {
+        if builder.event_time.exact && !self.is_global && matches!(self.extractor, TimestampExtractor::Custom(_)) {
+            builder.own_times.insert(source.clone(), self.place);
+        }
     }
 
     /// Checks [`sort_within`](Self::sort_within) and [`written_by`](Self::written_by) against the other options, and saves

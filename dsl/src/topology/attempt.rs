@@ -1,5 +1,10 @@
 //! The outcome of one way to write the logical graph. An exact topology compares several, to choose the topics it adds.
-use super::{BuildError, Builder, Topology, TopologyWriter, analysis::Checked, group, hazard::Faults};
+use super::{
+    BuildError, Builder, Topology, TopologyWriter,
+    analysis::{Checked, order_needs::unstated_bounds},
+    group,
+    hazard::Faults,
+};
 
 /// A graph with its violations and hazards. Only the chosen one becomes a topology.
 pub(crate) struct Attempt {
@@ -22,6 +27,7 @@ impl Attempt {
         let mut violations = builder.all_violations(&self.writer.sites);
         violations.extend(self.writer.violations.iter().cloned());
         violations.extend(self.writer.hazard_errors());
+        violations.extend(unstated_bounds(builder, &self.writer));
         // One call can need the same serde for a topic and for a store.
         violations.dedup();
         match violations.is_empty() {

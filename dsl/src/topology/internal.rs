@@ -19,6 +19,7 @@ pub(crate) type BuilderRef = Rc<RefCell<Builder>>;
 /// A source node created by `stream`.
 pub(crate) struct StreamSource {
     pub(crate) node: GraphId,
+    pub(crate) name: Arc<str>,
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) max_ahead: Option<std::time::Duration>,
@@ -65,6 +66,8 @@ pub(crate) struct Builder {
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
     pub(crate) written_by: super::WrittenBy,
+    /// The sources of an exact topology that have a time of their own, by name, with the place of their options.
+    pub(crate) own_times: HashMap<Arc<str>, &'static str>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
     pub(super) serdes: Serdes,
     /// A `JoinTopic` for each stream that was joined by a new key.

@@ -97,6 +97,8 @@ pub(crate) struct Timing {
     pub(crate) span: Span,
     /// How far a record may be behind the clock without changing a final result.
     pub(crate) grace_ms: i64,
+    /// Whether that is a grace period which the user chooses.
+    pub(crate) states_grace: bool,
     /// Whether results are held for up to the span, and keep their old timestamps.
     pub(crate) holds: bool,
     /// By how much the timestamp of a result that is not held can be older than that of its cause.

@@ -38,7 +38,8 @@ pub enum Risk {
     /// A table, `reduce` or `aggregate` gets the records of a key in the order of their partition, even if their timestamps
     /// are in another. Accept it if that order is the right one for your tables, and your functions are commutative, as a sum is.
     ///
-    /// It never causes a rejection. Unless it is accepted, records that are behind their partition are counted and logged.
+    /// Unless it is accepted, such a source needs `Consumed::sort_within` if it has a time of its own, and records that are behind
+    /// their partition are counted and logged.
     ArrivalOrder,
     /// An input meets records derived from itself in an undefined order, as in a table whose updates return to it, or a store
     /// that is used before and after a repartition.

@@ -1,6 +1,6 @@
 //! The topology. It enriches each payment with the history of its device and its card, and then scores the payment.
 use millstream::prelude::*;
-use millstream_schemas::DebeziumTables;
+use millstream_schemas::DebeziumTable;
 
 use super::model::{Case, Chargeback, Countries, Customer, Device, Evidence, Payment, Sign};
 use super::scoring::{Scorer, decide};
@@ -27,7 +27,9 @@ pub fn topology_with(scorer: Scorer) -> Result<Topology, BuildError> {
 
 pub(super) fn define(scorer: Scorer) -> StreamsBuilder {
     let builder = StreamsBuilder::exact();
-    let customers = builder.debezium_table::<String, Customer>(CUSTOMERS, StringSerde);
+    let customers = DebeziumTable::<String, Customer>::new(CUSTOMERS, StringSerde)
+        .consumed(|source| source.sort_within(seconds(0)))
+        .build(&builder);
     let evidence = with_device_history(&builder.stream(PAYMENTS), &builder.stream(CHARGEBACKS));
 
     // The customer is waiting. If the scoring service fails or times out, apply the same rules in this process.

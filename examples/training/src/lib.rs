@@ -51,6 +51,8 @@ millstream::json_serde!(Payment, Chargeback, Row);
 fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
     let chargebacks = Consumed::topic("chargebacks").event_time(|c: &Chargeback| c.known_at.0);
     let payments = Consumed::<i64, Payment>::topic("payments").event_time(|p: &Payment| p.at.0);
+    // Both are written in the order of their times.
+    let (chargebacks, payments) = (chargebacks.sort_within(seconds(0)), payments.sort_within(seconds(0)));
     let (chargebacks, payments) = match cut_over {
         Some(time) => (chargebacks.history_before(time), payments.history_before(time)),
         None => (chargebacks, payments),

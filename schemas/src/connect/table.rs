@@ -27,12 +27,13 @@ pub trait DebeziumTables {
     /// Reads the change events of a database table into a `KTable`, keyed by primary key, with database timestamps.
     ///
     /// Keys are serialized with `keys` and repartitioned, so that the table can be joined with any topic.
-    /// [`DebeziumTable`] has further options.
+    /// [`DebeziumTable`] has further options. One is needed in an exact topology if the order of the rows matters, as in a
+    /// join: `Consumed::sort_within` states how late they can be.
     ///
     /// ```
     /// use millstream::prelude::*;
     /// use millstream::testing::TopologyTestDriver;
-    /// use millstream_schemas::{DebeziumTables, SchemaRegistry};
+    /// use millstream_schemas::DebeziumTables;
     /// use serde::{Deserialize, Serialize};
     /// #[derive(Clone, Serialize, Deserialize)]
     /// struct Person {
@@ -40,12 +41,13 @@ pub trait DebeziumTables {
     /// }
     /// let builder = StreamsBuilder::exact();
     /// let people = builder.debezium_table::<i64, Person>("pg.public.people", I64Serde);
-    /// builder.stream::<i64, String>("visits").join(&people, |page, person| format!("{} saw {page}", person.name)).to("seen");
+    /// // The connector writes the changes of each row in order.
+    /// builder.accept(Risk::ArrivalOrder);
+    /// people.map_values(|person| person.name.clone()).to_stream().to("names");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// let event = r#"{"before": null, "after": {"id": 7, "name": "Ann"}, "op": "c", "source": {"ts_ms": 5, "table": "people"}}"#;
     /// driver.input("pg.public.people", StringSerde, StringSerde)?.pipe(r#"{"id": 7}"#, event)?;
-    /// driver.input("visits", I64Serde, StringSerde)?.pipe(7, "prices")?;
-    /// assert_eq!(driver.output("seen", I64Serde, StringSerde)?.read_values()?, ["Ann saw prices"]);
+    /// assert_eq!(driver.output("names", I64Serde, StringSerde)?.read_values()?, ["Ann"]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     fn debezium_table<K, R>(&self, topic: &str, keys: impl IntoSerde<K>) -> KTable<K, R>
@@ -276,7 +278,9 @@ where
     }
 
     fn source(&mut self, is_exact: bool) -> Source<K, R> {
-        let mut source = Consumed::topic(&*self.topic);
+        let place =
+            "as in `DebeziumTable::new(topic, keys).consumed(|source| source.sort_within(seconds(5))).build(&builder)`";
+        let mut source = Consumed::topic(&*self.topic).options_are_set(place);
         if !self.layout.flattened {
             source = source.timestamps(database_time(self.topic.clone(), is_exact));
         }

@@ -2,7 +2,7 @@
 use std::time::UNIX_EPOCH;
 
 use millstream::prelude::*;
-use millstream_schemas::{DebeziumTable, DebeziumTables};
+use millstream_schemas::DebeziumTable;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -58,7 +58,9 @@ async fn a_snapshot_in_local_time_or_at_time_zero_is_joined() -> Result<(), BoxE
         writer.flush()?;
         cluster.write("in", I64Serde, I64Serde, [(7_i64, 100_i64)])?;
         let builder = StreamsBuilder::exact();
-        let customers = builder.debezium_table::<i64, Customer>("t", I64Serde);
+        let customers = table()
+            .consumed(|source| source.sort_within(seconds(0)))
+            .build(&builder);
         builder
             .stream::<i64, i64>("in")
             .join(&customers, |_, customer| customer.changed_at)
@@ -109,7 +111,9 @@ fn the_options_of_the_source_combine_with_those_of_the_table() -> Result<(), Box
     let row = r#"{"id":7,"changed_at":42}"#;
     assert_eq!(times(&StreamsBuilder::exact(), by_column.flattened(), row)?.0, [42]);
     let builder = StreamsBuilder::exact();
-    let repartitioned = table().consumed(Consumed::repartition).keep_unchanged_columns();
+    let repartitioned = table()
+        .consumed(|source| source.repartition().sort_within(seconds(0)))
+        .keep_unchanged_columns();
     assert_eq!(times(&builder, repartitioned, &snapshot_row(TODAY))?.0, [TODAY]);
     assert_eq!(builder.build()?.plan().placed_inputs().count(), 0);
     Ok(())

@@ -247,6 +247,7 @@ fn repartitioned_change_events_give_the_same_rows() -> Outcome {
 fn an_exact_table_accepts_any_partition_and_a_ttl_but_no_truncation() -> Outcome {
     let builder = StreamsBuilder::exact();
     let rows = DebeziumTable::<i64, Key>::named("rows", "t", I64Serde).materialized(|store| store.ttl(hours(1)));
+    let rows = rows.consumed(|source| source.sort_within(seconds(0)));
     let _ = rows.keep_unchanged_columns().repartition().build(&builder);
     let topology = builder.build()?;
     assert_eq!(topology.plan().placed_inputs().count(), 0);

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod duplicates;
+mod lateness;
 
 use std::time::Duration;
 

@@ -275,7 +275,7 @@ async fn joined(table: Consumed<String, i64>, rows: &[(Option<i64>, i64)]) -> Ve
 async fn a_tombstone_deletes_at_its_time_with_and_without_sorting() {
     let loaded_at = start() + 5_000;
     let snapshot_first = move |time: i64| if time <= loaded_at { 0 } else { time };
-    for bound_ms in [None, Some(500)] {
+    for bound_ms in [Some(0), Some(500)] {
         let table =
             || source(bound_ms).timestamps(TimestampExtractor::custom(move |row| snapshot_first(row.timestamp)));
         let as_written = table().tombstone_time(|tombstone| tombstone.timestamp);

@@ -109,6 +109,7 @@ impl<V: 'static> Rolling<V> {
             span: Span::Fixed(0),
             // Its grace period only keeps a record from being dropped. Earlier results have missed that record.
             grace_ms: 0,
+            states_grace: plan.grace == 0,
             holds: false,
             backdates_ms: 0,
             shape: Default::default(),

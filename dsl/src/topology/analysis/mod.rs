@@ -17,7 +17,7 @@ pub(super) mod deadlines;
 mod exact_rules;
 pub(super) mod flow;
 pub(crate) mod keyed_inputs;
-mod order_needs;
+pub(super) mod order_needs;
 pub(crate) mod ordering;
 pub(crate) mod outputs;
 pub(super) mod own_updates;

@@ -6,7 +6,7 @@ use millstream_state::StoreKind;
 use crate::{
     engine::disorder::OrderNeed,
     topology::{
-        Risk, StoreBuilder, TopicKind, TopicRef, TopologyWriter,
+        Builder, Risk, StoreBuilder, TopicKind, TopicRef, TopologyWriter, Violation, ViolationKind,
         node::{Node, children, dependents, reachable, reachable_from, store_owner, timing},
         operator::{Order, Output, Requests, Span, Updates},
     },
@@ -27,23 +27,72 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<(TopicRef, Arc<OrderNeed>)> {
     needs
 }
 
-fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
+/// Rejects each source with a time of its own whose order matters, if nothing states how late its records can be.
+pub(crate) fn unstated_bounds(builder: &Builder, writer: &TopologyWriter) -> impl Iterator<Item = Violation> {
+    writer.nodes.iter().enumerate().filter_map(|(source, node)| {
+        let topic = node.source_topics().first()?.name();
+        let place = builder.own_times.get(&node.name)?;
+        if writer.sort_bounds.contains_key(topic) {
+            return None;
+        }
+        let (operator, is_by_key) = first_without_grace(writer, source)?;
+        let mut text = format!(
+            "the records of `{topic}` have a time of their own, so they can arrive out of order, which changes the results of {}; \
+             state how late they can be with `.sort_within(seconds(5))`, or with `.sort_within(seconds(0))` to process each \
+             partition as it is, {place}",
+            writer.name_with_location(operator)
+        );
+        if is_by_key {
+            text += "; or add `builder.accept(Risk::ArrivalOrder);` if the last row of a key in its partition is the right one for \
+                     every table, and every function of `reduce` and `aggregate` is commutative";
+        }
+        let site = writer.sites.get(&node.name).copied().unwrap_or_default();
+        Some(site.to_violation(ViolationKind::Topology, &node.name, text))
+    })
+}
+
+/// Returns an operator that tolerates no disorder of the source, and whether only the order within a key matters to any.
+fn first_without_grace(writer: &TopologyWriter, source: usize) -> Option<(usize, bool)> {
     let nodes = &writer.nodes;
-    let reached = reachable(source, |n| match restores_order(&nodes[n]) {
+    // A grace period of zero states that the input is in order.
+    let expects_order = |node: &Node| timing(node).is_some_and(|timing| timing.states_grace && timing.grace_ms == 0);
+    let reached = reached_until(writer, source, |node| restores_order(node) || expects_order(node));
+    if reads_requests(writer, &reached) {
+        return None;
+    }
+    let mut open = reached.iter().copied().filter(|n| !expects_order(&nodes[*n]));
+    let certain = open
+        .clone()
+        .find(|n| tolerance_ms(writer, &nodes[*n], &reached) == Some(0));
+    let by_key = open.find(|n| needs_order_by_key(writer, *n, &reached));
+    certain.map(|n| (n, false)).or(by_key.map(|n| (n, true)))
+}
+
+/// Returns the nodes that the order of a source can affect. It has no effect beyond a node for which `is_last` holds.
+fn reached_until(writer: &TopologyWriter, source: usize, is_last: impl Fn(&Node) -> bool) -> BTreeSet<usize> {
+    let nodes = &writer.nodes;
+    reachable(source, |n| match is_last(&nodes[n]) {
         true => Vec::new(),
         false => [children(nodes, n), dependents(nodes, n)].concat(),
-    });
-    let tolerance = |n: &usize| {
-        let is_reached = |store: &str| store_owner(nodes, store).is_some_and(|owner| reached.contains(&owner));
-        Some((tolerance_ms(writer, &nodes[*n], is_reached)?, *n))
-    };
-    let certain = reached.iter().filter_map(tolerance).min();
-    let checks_keys = writer.event_time.exact
+    })
+}
+
+fn reads_requests(writer: &TopologyWriter, reached: &BTreeSet<usize>) -> bool {
+    (reached.iter()).any(|n| writer.nodes[*n].operator.requests == Requests::Admits)
+}
+
+fn needs_order_by_key(writer: &TopologyWriter, index: usize, reached: &BTreeSet<usize>) -> bool {
+    writer.event_time.exact
         && !writer.accepted.contains(&Risk::ArrivalOrder)
-        && certain.is_none_or(|(ms, _)| ms > 0);
-    let by_key = reached
-        .iter()
-        .find(|n| checks_keys && (may_depend_on_order(writer, **n) || passes_disorder_on(writer, **n, &reached)));
+        && (may_depend_on_order(writer, index) || passes_disorder_on(writer, index, reached))
+}
+
+fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
+    let (nodes, reached) = (&writer.nodes, reached_until(writer, source, restores_order));
+    let tolerance = |n: &usize| Some((tolerance_ms(writer, &nodes[*n], &reached)?, *n));
+    let certain = reached.iter().filter_map(tolerance).min();
+    let checks_keys = certain.is_none_or(|(ms, _)| ms > 0);
+    let by_key = (reached.iter()).find(|n| checks_keys && needs_order_by_key(writer, **n, &reached));
     let topics = nodes[source].source_topics();
     let bound = writer.sort_bounds.get(topics.first()?.name());
     // If no operator needs the order of a sorted source, its output does.
@@ -58,7 +107,7 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
         is_by_key: by_key.is_some(),
         sorted_within_ms: bound.copied().map(whole_millis),
         written_by: writer.written_by.get(topics.first()?.name()).cloned(),
-        reads_requests: reached.iter().any(|n| nodes[*n].operator.requests == Requests::Admits),
+        reads_requests: reads_requests(writer, &reached),
         is_ordered: writer.event_time.ordered,
     })
 }
@@ -111,9 +160,9 @@ fn may_depend_on_order(writer: &TopologyWriter, index: usize) -> bool {
     }
 }
 
-/// Returns `None` if no order is known to change the final results of the node. `is_reached` tells whether the source
-/// writes a store.
-fn tolerance_ms(writer: &TopologyWriter, node: &Node, is_reached: impl Fn(&str) -> bool) -> Option<i64> {
+/// Returns `None` if no order is known to change the final results of the node. The source has `reached` these nodes.
+fn tolerance_ms(writer: &TopologyWriter, node: &Node, reached: &BTreeSet<usize>) -> Option<i64> {
+    let is_reached = |store: &str| store_owner(&writer.nodes, store).is_some_and(|owner| reached.contains(&owner));
     if node.stores.is_empty() || node.stores_replies() {
         return None;
     }

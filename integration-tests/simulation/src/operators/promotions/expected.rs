@@ -194,8 +194,10 @@ impl Delays {
         let is_symmetric = |program: Program| program.join != Join::Outer || program.join_ms[0] == program.join_ms[1];
         let has_same_times = a.shift_ms == b.shift_ms && !b.repairs_times;
         let has_all = has_same_times && !self.journals_expire();
+        // A source with a time of its own is sorted, so all its outputs depend on the clock.
+        let is_sorted = a.shift_ms.or(b.shift_ms).is_some();
         match output {
-            "called" => has_same_times || !is_forced,
+            "called" => has_same_times || !(is_forced || is_sorted),
             "paired" => has_all && is_symmetric(a) && is_symmetric(b),
             "windows" | "priced" | "recent" | "totals" => has_all,
             _ => false,

@@ -143,11 +143,15 @@ impl Program {
         match self.shift_ms {
             None => source,
             // The simulator expects the clock to end at the highest Kafka timestamp.
-            Some(shift_ms) => source.event_time(move |n| match records[(n % CORRECTION) as usize] {
-                (CLOSING_CARD, time) => ORIGIN + time,
-                (LATE_CARD, _) if self.repairs_times => ORIGIN + n * STEP_MS + shift_ms,
-                (_, time) => ORIGIN + time + shift_ms,
-            }),
+            Some(shift_ms) => {
+                source
+                    .sort_within(seconds(0))
+                    .event_time(move |n| match records[(n % CORRECTION) as usize] {
+                        (CLOSING_CARD, time) => ORIGIN + time,
+                        (LATE_CARD, _) if self.repairs_times => ORIGIN + n * STEP_MS + shift_ms,
+                        (_, time) => ORIGIN + time + shift_ms,
+                    })
+            }
         }
     }
 
