@@ -300,6 +300,10 @@ impl Combination {
         if mode == Mode::Replay {
             plan.output_partitions = plan.partitions;
         }
+        // The plans of a promotion have been edited already.
+        if matches!(mode, Mode::Exact | Mode::Sorted) && follower.is_none() {
+            plan.draw_omissions(seed);
+        }
         is_wanted(&plan).then(|| match follower {
             Some(_) => Self {
                 seed,

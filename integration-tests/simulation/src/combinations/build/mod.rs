@@ -28,6 +28,14 @@ enum BuiltNode {
     Windowed(KTable<Windowed<i64>, i64>),
 }
 
+/// A value that a topic can carry only in serialized form.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Computed {
+    value: i64,
+}
+
+millstream::json_serde!(Computed);
+
 /// Adds one node of the plan to the topology. Its methods return `None` if an input of the node has the wrong type.
 struct NodeBuilder<'a> {
     plan: &'a Plan,
@@ -76,6 +84,9 @@ pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: 
     if let Some(encoding) = plan.encoding {
         builder.default_serde::<i64>(encoding);
     }
+    if plan.omissions().has_late_serde == Some(false) {
+        builder.default_serde::<i64>(I64Serde);
+    }
     if plan.ordered && !plan.is_only_exact() {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
         builder.event_time(match plan.closes_when_idle {
@@ -117,6 +128,9 @@ pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: 
         (Some(counter), Some(BuiltNode::Stream(stream))) => counter.add_to(stream),
         (Some(counter), Some(BuiltNode::Table(table))) => counter.add_to(&table.updates()),
         _ => {}
+    }
+    if plan.omissions().has_late_serde == Some(true) {
+        builder.default_serde::<i64>(I64Serde);
     }
     Ok(builder)
 }
@@ -249,6 +263,10 @@ impl NodeBuilder<'_> {
             Identity::PerKey | Identity::Named { .. } => {
                 stream.deduplicate_per_key(by, ms(within), self.name().as_str())
             }
+            Identity::HasKey | Identity::AcrossKeys if self.plan.omissions().has_structs => stream
+                .flat_map_values(|value| [Computed { value: *value }])
+                .deduplicate(move |key, computed| by(key, &computed.value), ms(within))
+                .map_values(|computed| computed.value),
             Identity::HasKey | Identity::AcrossKeys => stream.deduplicate(by, ms(within)),
         })
     }

@@ -72,9 +72,16 @@ impl NodeBuilder<'_> {
             Rekeying::SelectKey => stream.select_key(move |k, v| all(k, v)[0].0),
             Rekeying::Map => stream.map(move |k, v| all(k, v)[0]),
             Rekeying::FilterMap => stream.filter_map(move |k, v| all(k, v).pop()),
-            Rekeying::DropNullKeys => stream
-                .select_key(move |k, v| all(k, v).pop().map(|(key, _)| key))
-                .drop_null_keys(),
+            Rekeying::DropNullKeys => {
+                let nullable = stream.select_key(move |k, v| all(k, v).pop().map(|(key, _)| key));
+                if self.plan.omissions().null_filter {
+                    drop(nullable.group_by_key().count());
+                }
+                match self.plan.is_only_exact() {
+                    true => nullable.drop_null_keys_with(&self.name()),
+                    false => nullable.drop_null_keys(),
+                }
+            }
             Rekeying::FlatMap => stream.flat_map(all),
             Rekeying::Process => {
                 stream.process_with(move || Scatter(algebra, keys), Processing::new().hold(Duration::ZERO))

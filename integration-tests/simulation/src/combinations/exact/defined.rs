@@ -52,7 +52,7 @@ fn of_input(plan: &Plan, n: usize) -> Defined {
     let is_misplaced = |source: usize| plan.producers(source).misplaces() && plan.upstream(n).contains(&source);
     let splits_keys = || node.op == Op::Merge && plan.accepts(Risk::OutputOrder) && plan.sources().any(is_misplaced);
     let has_race = node.inputs.len() > 1
-        && (plan.accepts(Risk::Feedback) || splits_keys() || (plan.accepts(Risk::Reordering) && follows_call(plan, n)));
+        && (plan.accepts(Risk::Race) || splits_keys() || (plan.accepts(Risk::Reordering) && follows_call(plan, n)));
     let best = if has_race { Defined::Records } else { Defined::Sequence };
     let ties = plan.exempts_ties().then(|| ties::limit(plan, n));
     // If one record updates both tables of a join, its responses are a tie that several tasks write.

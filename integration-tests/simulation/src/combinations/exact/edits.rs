@@ -17,7 +17,7 @@ type Edit = fn(&mut Plan, usize) -> Option<()>;
 
 /// `(words of the rejection, name in reports, edit)`. Smaller edits are first.
 #[rustfmt::skip]
-const ADVICE: [(&str, &str, Edit); 12] = [
+const ADVICE: [(&str, &str, Edit); 17] = [
     (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[0])),
     (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[1])),
     (rejections::ADDED_TOPIC, "state an added topic", repartition_only_input),
@@ -30,13 +30,19 @@ const ADVICE: [(&str, &str, Edit); 12] = [
     ("versioned_global_table(", "version the global table", version_global_table),
     ("set_timer", "replace a punctuation with timers", use_timers),
     ("with Processing::hold", "declare the hold", declare_hold),
+    ("`.sort_within(seconds(0))`", "state a bound", |plan, _| supply(&mut plan.exact_mut().omissions.bounds)),
+    ("`.tombstone_time(", "state the time of tombstones", |plan, _| supply(&mut plan.exact_mut().omissions.tombstone_time)),
+    ("multiply it by 1_000", "convert seconds", |plan, _| supply(&mut plan.exact_mut().omissions.unit)),
+    ("`.drop_null_keys_with(", "drop null keys", |plan, _| supply(&mut plan.exact_mut().omissions.null_filter)),
+    ("before the first source", "move default_serde", |plan, _| supply(plan.exact_mut().omissions.has_late_serde.as_mut()?)),
 ];
 
 /// The risks that a plan can have.
-const RISKS: [Risk; 7] = [
+const RISKS: [Risk; 8] = [
     Risk::OutputOrder,
     Risk::Reordering,
-    Risk::Feedback,
+    Risk::Race,
+    Risk::SkippedFields,
     Risk::UnversionedGlobalTable,
     Risk::WallClock,
     Risk::Punctuation,
@@ -91,6 +97,10 @@ pub(super) fn repartition_source(plan: &mut Plan, rejection: &str) -> Result<(),
     plan.exact_mut().producers[source].is_repartitioned = true;
     plan.exact_mut().edits.push("repartition the source");
     Ok(())
+}
+
+fn supply(is_omitted: &mut bool) -> Option<()> {
+    std::mem::take(is_omitted).then_some(())
 }
 
 /// Repartitions these inputs of a node with two inputs, unless the DSL already does.

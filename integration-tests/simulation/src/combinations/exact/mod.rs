@@ -4,6 +4,7 @@
 
 mod defined;
 mod edits;
+mod omissions;
 pub(super) mod producers;
 mod rejections;
 mod ties;
@@ -16,6 +17,7 @@ use super::super::scenarios::SeedRng;
 use super::draw::has_cycle;
 use super::model::{self, Results};
 use super::plan::{Op, Plan};
+use omissions::Omissions;
 use producers::Producers;
 
 /// More rejections than this mean that the edits undo each other.
@@ -25,6 +27,7 @@ const MAX_REJECTIONS: usize = 30;
 pub(super) struct Exact {
     /// One entry for each source, in the order of the nodes.
     producers: Vec<Producers>,
+    omissions: Omissions,
     /// Whether the user accepts an offered risk even if an edit would remove it.
     prefers_risks: bool,
     /// Whether the sources keep the default handler, which stops at the first rejected record.

@@ -8,25 +8,21 @@ use millstream::testing::{Faults, Simulator};
 
 use super::super::build;
 use super::super::case::{BACKLOG_ORIGIN_MS as ORIGIN, with_topics};
-use super::super::plan::{APPLICATION, Input, Op, Plan, partition};
+use super::super::plan::{APPLICATION, Input, Op, Plan, partition, source_topic};
 use super::producers;
 
 /// The model must know every topic. One that `exact()` adds to a direct branch therefore counts as a rejection, whose edit
 /// puts it into the plan.
 pub(super) const ADDED_TOPIC: &str = "the model lacks an added topic";
 
-/// Returns the rejections or warnings of `build()`, or else the rejection of a processor's `init`. An exact topology
-/// only warns where an earlier release has accepted it, and the advice of a warning must work too.
+/// Returns the rejections of `build()`, or else that of a processor's `init` or of the first row of a table.
 pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     let topology = match build::declare(plan, plan.nodes.len(), Some(plan.output_node()), ORIGIN)?.build() {
         Ok(topology) => topology,
         Err(error) => return Ok(error.violations.iter().map(ToString::to_string).collect()),
     };
-    // A dynamic sink of a plan chooses only topics of its own.
-    let mut warnings = topology.warnings().to_vec();
-    warnings.retain(|warning| !warning.contains("chooses the topic"));
-    if !warnings.is_empty() {
-        return Ok(warnings);
+    if let [warning, ..] = topology.warnings() {
+        return Err(format!("an exact topology has a warning: {warning}"));
     }
     let sources = topology.plan().source_topics();
     let added = sources
@@ -37,11 +33,26 @@ pub(super) fn of_topology(plan: &Plan) -> Result<Vec<String>, String> {
     if !added.is_empty() && plan.exact.iter().all(|exact| !exact.keeps_added_topics) {
         return Ok(added);
     }
-    if !plan.nodes.iter().any(|node| matches!(node.op, Op::Punctuate { .. })) {
-        return Ok(Vec::new());
+    let has_punctuation = plan.nodes.iter().any(|node| matches!(node.op, Op::Punctuate { .. }));
+    if has_punctuation && let Err(error) = TopologyTestDriver::new(&topology) {
+        return Ok(vec![error.to_string()]);
     }
-    let error = TopologyTestDriver::new(&topology).err();
-    Ok(error.iter().map(ToString::to_string).collect())
+    of_first_row(plan)
+}
+
+/// Returns the error of a row whose time is in seconds.
+fn of_first_row(plan: &Plan) -> Result<Vec<String>, String> {
+    let Some(table) = plan.sources().find(|source| plan.has_time_in_seconds(*source)) else {
+        return Ok(Vec::new());
+    };
+    let mut plan = plan.clone();
+    plan.exact_mut().has_default_handler = true;
+    let driver = TopologyTestDriver::new(&build::topology(&plan, ORIGIN)?).map_err(|error| error.to_string())?;
+    let piped = driver.pipe_at(&source_topic(table), 0_i64, 0_i64, ORIGIN);
+    match piped.and_then(|()| driver.finish()) {
+        Ok(_) => Err("a time in seconds is accepted".to_owned()),
+        Err(error) => Ok(vec![error.to_string()]),
+    }
 }
 
 /// Returns the rejection of a start on the whole input, if that has misplaced records.

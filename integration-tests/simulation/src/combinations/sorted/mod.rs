@@ -123,6 +123,9 @@ impl Plan {
 
     /// Returns by how much the Kafka timestamps of a source are later than its event times, if it has an extractor.
     fn kafka_delay_ms(&self, source: usize) -> Option<i64> {
+        if self.has_table_extractor(source) {
+            return Some(0);
+        }
         let sorting = self.sorting.as_ref()?;
         let mut draw = sorting.random(&[6, self.source_number(source) as i64]);
         let delay_ms = pick(&mut draw, &[None, None, None, None, Some(-600_000), Some(30_000)]);
@@ -141,14 +144,23 @@ impl Plan {
         record.time + self.kafka_delay_ms(record.source).unwrap_or(0)
     }
 
+    pub(super) fn has_time_in_seconds(&self, source: usize) -> bool {
+        let is_table = matches!(self.nodes[source].op, Op::SourceTable { .. });
+        self.omissions().unit && is_table && self.kafka_delay_ms(source).is_some()
+    }
+
     pub(super) fn with_sorting_options(&self, source: usize, mut topic: Consumed<i64, i64>) -> Consumed<i64, i64> {
-        if self.sorting.is_none() || !self.nodes[source].inputs.is_empty() {
+        if !self.nodes[source].inputs.is_empty() {
             return topic;
         }
         if let Some(delay_ms) = self.kafka_delay_ms(source) {
-            topic = topic
-                .timestamps(TimestampExtractor::custom(move |row| row.timestamp - delay_ms))
-                .tombstone_time(move |tombstone| tombstone.timestamp - delay_ms);
+            let unit_ms = if self.has_time_in_seconds(source) { 1_000 } else { 1 };
+            topic = topic.timestamps(TimestampExtractor::custom(move |row| {
+                (row.timestamp - delay_ms) / unit_ms
+            }));
+            if !self.omissions().tombstone_time {
+                topic = topic.tombstone_time(move |tombstone| tombstone.timestamp - delay_ms);
+            }
         }
         match self.sort_bound_ms(source) {
             Some(bound_ms) => topic.sort_within(millis(bound_ms.unsigned_abs())),
@@ -163,9 +175,17 @@ impl Plan {
     }
 
     fn sort_bound_ms(&self, source: usize) -> Option<i64> {
+        let states_zero = self.kafka_delay_ms(source).is_some() && !self.omissions().bounds;
+        self.needed_bound_ms(source).or(states_zero.then_some(0))
+    }
+
+    /// Returns the bound that the input of a source or a deployment needs.
+    fn needed_bound_ms(&self, source: usize) -> Option<i64> {
         let (sorting, number) = (self.sorting.as_ref()?, self.source_number(source));
         let (bound_ms, other_ms) = (sorting.bounds_ms[number], sorting.other_bounds_ms[number]);
-        (bound_ms > 0 || (other_ms > 0 && sorting.keeps_option)).then_some(bound_ms)
+        // The rejections of only one version are followed, so the other states the bound that an extractor may need.
+        let keeps_option = sorting.keeps_option || self.kafka_delay_ms(source).is_some();
+        (bound_ms > 0 || (other_ms > 0 && keeps_option)).then_some(bound_ms)
     }
 
     pub(super) fn with_other_bounds(&self) -> Self {
