@@ -63,6 +63,7 @@ fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
 /// Runs the application on the words `new` until the counts equal `expected`. Returns the number of restored records.
 async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&str, i64)]) -> u64 {
     let starting = KafkaStreams::builder(APP)
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(50))
         .record_cache_bytes(0)
         .state_dir(dir);

@@ -245,6 +245,7 @@ fn with_faults_each_record_is_joined_with_the_version_of_its_time() {
         let config = match is_eos {
             true => exactly_once(),
             false => StreamsConfig::new("app")
+                .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
                 .read_committed(true)
                 .commit_interval(millis(200)),
         };

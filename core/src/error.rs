@@ -7,7 +7,7 @@ use std::{fmt, sync::Arc};
 use crate::{
     cluster::{
         ClusterError, ErrorClass,
-        internal::codes::{NO_STREAMS_GROUPS_ADVICE, UNSUPPORTED_VERSION},
+        internal::codes::{NO_STREAMS_GROUPS_ADVICE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION},
     },
     state::StateError,
 };
@@ -369,8 +369,8 @@ impl std::error::Error for Error {
     }
 }
 
-/// The authorization error codes for a topic, a group, the cluster and a transactional ID.
-const AUTHORIZATION_FAILED: [i32; 4] = [29, 30, 31, 53];
+/// The authorization error codes for a topic, a group and the cluster.
+const AUTHORIZATION_FAILED: [i32; 3] = [29, 30, 31];
 
 impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
@@ -387,6 +387,12 @@ impl From<ClusterError> for Error {
         if AUTHORIZATION_FAILED.contains(&error.code) {
             converted =
                 converted.advised("grant the user of the application the ACL that the message names, then start again");
+        }
+        if error.code == TRANSACTIONAL_ID_AUTHORIZATION_FAILED {
+            converted = converted.advised(
+                "grant the user of the application the ACL that the message names, then start again; or, unless the topology is \
+                 exact, process without transactions: set processing_guarantee(ProcessingGuarantee::AtLeastOnce)",
+            );
         }
         // The default advice is to use the classic group protocol. That does not help if a different API is missing.
         if kind == ErrorKind::UnsupportedBroker && error.message.contains("no common version") {
@@ -478,6 +484,7 @@ mod tests {
         assert!(ended.advice().contains("start the application again"), "{ended}");
         let denied = failed(ErrorClass::Fatal, 53).that_ends();
         assert!(denied.advice().starts_with("grant the user"), "{denied}");
+        assert!(denied.advice().contains("ProcessingGuarantee::AtLeastOnce"), "{denied}");
         assert_eq!(
             failed(ErrorClass::Fatal, 1).that_ends().advice(),
             ErrorKind::Fatal.advice()

@@ -48,7 +48,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("acks request.required.acks", "nothing: records count as written when all replicas in sync have them",
         ANY_VALUE),
     row("isolation.level", "read_committed(..)", |config, value| {
-        let level = if config.read_committed == Some(true) { "read_committed" } else { "read_uncommitted" };
+        let level = if config.read_committed == Some(false) { "read_uncommitted" } else { "read_committed" };
         config.exactly_once() || is(value, level)
     }),
     row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANY_VALUE),

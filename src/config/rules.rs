@@ -95,7 +95,8 @@ const RULES: &[Rule] = &[
     },
     Rule {
         setting: "commit_interval",
-        must: "must be shorter than transaction_timeout under exactly-once, or the broker aborts every transaction",
+        must: "must be shorter than transaction_timeout under exactly-once, or the broker aborts every transaction; for rarer \
+               commits, raise that or set processing_guarantee to at-least-once",
         holds: |c| !c.exactly_once() || c.effective_commit_interval() < c.transaction_timeout,
     },
     Rule {
@@ -353,9 +354,9 @@ mod tests {
     #[test]
     fn transaction_timeout_must_exceed_the_commit_interval() {
         let slow = |c: StreamsConfig| c.commit_interval(Duration::from_secs(20)).validate();
-        slow(valid_config()).unwrap();
-        let e = slow(valid_config().processing_guarantee(ProcessingGuarantee::ExactlyOnce)).unwrap_err();
-        assert!(e.message().contains("transaction_timeout"));
+        slow(valid_config().processing_guarantee(ProcessingGuarantee::AtLeastOnce)).unwrap();
+        let e = slow(valid_config()).unwrap_err();
+        assert!(e.message().contains("transaction_timeout") && e.message().contains("at-least-once"));
     }
 
     #[test]

@@ -14,11 +14,11 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ProcessingGuarantee {
     /// Every record takes effect; after a failure some take effect twice. Java: `at_least_once`.
-    #[default]
     AtLeastOnce,
     /// Every record takes effect once, in state and in the output that `read_committed` consumers see. Java:
     /// `exactly_once_v2`.
     #[doc(alias = "exactly_once_v2")]
+    #[default]
     ExactlyOnce,
 }
 
@@ -262,23 +262,23 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets the processing guarantee. Default: at-least-once, or exactly-once for a topology of `StreamsBuilder::exact`,
-    /// which rejects the other value.
+    /// Sets the processing guarantee. Default: exactly-once. A topology of `StreamsBuilder::exact` rejects at-least-once.
+    /// A deployment may change the guarantee, and keeps its state.
     #[doc(alias = "processing.guarantee")]
     pub fn processing_guarantee(mut self, guarantee: ProcessingGuarantee) -> Self {
         self.guarantee = Some(guarantee);
         self
     }
 
-    /// Reads input with `isolation.level=read_committed` under at-least-once. Aborted records are then skipped, and
-    /// open transactions are awaited. Exactly-once always reads in this way. Default: `false`.
+    /// Whether input is read with `isolation.level=read_committed`, which skips aborted records and awaits open transactions.
+    /// Default: `true`. Only at-least-once can do without it; exactly-once always reads in this way.
     #[doc(alias = "isolation.level")]
     pub fn read_committed(mut self, yes: bool) -> Self {
         self.read_committed = Some(yes);
         self
     }
 
-    /// Sets the commit interval. Default: 30 s under at-least-once, 100 ms under exactly-once.
+    /// Sets the commit interval. Default: 100 ms under exactly-once, 30 s under at-least-once.
     #[doc(alias = "commit.interval.ms")]
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.commit_interval = Some(interval);
@@ -713,8 +713,7 @@ impl StreamsConfig {
     }
 
     fn effective_guarantee(&self) -> ProcessingGuarantee {
-        let implied = self.group.is_exact.then_some(ProcessingGuarantee::ExactlyOnce);
-        self.guarantee.or(implied).unwrap_or_default()
+        self.guarantee.unwrap_or_default()
     }
 
     /// Returns the configured commit interval, or the default for the processing guarantee.
@@ -726,7 +725,7 @@ impl StreamsConfig {
     }
 
     pub(crate) fn isolation(&self) -> Isolation {
-        match self.read_committed == Some(true) || self.exactly_once() {
+        match self.read_committed != Some(false) || self.exactly_once() {
             true => Isolation::ReadCommitted,
             false => Isolation::ReadUncommitted,
         }
@@ -748,7 +747,7 @@ impl fmt::Debug for StreamsConfig {
             .field("bootstrap_servers", &self.bootstrap_servers)
             .field("client_id", &self.client_id)
             .field("processing_guarantee", &self.effective_guarantee())
-            .field("read_committed", &self.read_committed.unwrap_or(self.group.is_exact))
+            .field("read_committed", &self.read_committed.unwrap_or(true))
             .field("commit_interval", &self.effective_commit_interval())
             .field("commit_when_idle", &self.commit_when_idle)
             .field("stream_threads", &self.stream_threads)

@@ -5,8 +5,8 @@ use crate::connect::{SinkOptions, SourceOptions};
 
 impl KafkaStreamsBuilder {
     /// Copies the messages of another system to a topic. `source` is an adapter, or [`SourceOptions`]. Every instance must
-    /// have the same sources. Messages are written in transactions, so this also sets
-    /// [`read_committed`](Self::read_committed), which other readers of the topic need too.
+    /// have the same sources. Messages are written in transactions, so every reader of the topic needs
+    /// [`read_committed`](Self::read_committed), which is the default here.
     ///
     /// Start-up fails if the topic is missing, or if the adapter rejects its settings or cannot reach its system.
     ///
@@ -38,7 +38,7 @@ impl KafkaStreamsBuilder {
     #[doc(alias = "SourceConnector")]
     pub fn source(mut self, topic: impl Into<String>, source: impl Into<SourceOptions>) -> Self {
         self.connectors.sources.push((topic.into(), source.into()));
-        self.read_committed(true)
+        self
     }
 
     /// Publishes the committed records of a topic to another system. `sink` is an adapter, or [`SinkOptions`]. Every instance

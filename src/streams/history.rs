@@ -50,8 +50,8 @@ impl KafkaStreamsBuilder {
     ///
     /// Start-up copies the records to an internal topic exactly once, however many instances start or crash. Once that
     /// copy is complete, the input is not read again, so its files may be deleted. The application
-    /// [is ready](crate::StreamsHandle::is_ready) when it has processed the history. Requires exactly-once or
-    /// [`read_committed`](Self::read_committed).
+    /// [is ready](crate::StreamsHandle::is_ready) when it has processed the history. It needs
+    /// [`read_committed`](Self::read_committed), which is the default.
     ///
     /// The input is read as by [`Replay::input`](crate::replay::Replay::input). An unreadable row goes to the
     /// deserialization handler, without a dead letter.

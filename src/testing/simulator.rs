@@ -415,7 +415,6 @@ impl Simulator {
         let outputs = outputs.iter().map(|topic| (*topic).to_owned()).collect();
         self.plan.adapters = Some(Adapters { outputs, keeps_order });
         let config = Arc::make_mut(&mut self.plan.config);
-        config.read_committed = Some(true);
         Arc::make_mut(&mut config.handlers).production = Arc::new(crate::dsl::engine::LogAndContinue);
         self
     }

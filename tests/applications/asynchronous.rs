@@ -26,7 +26,10 @@ fn cluster(partitions: i32, keys: i64, records: i64) -> MemoryCluster {
 }
 
 fn app(dir: &Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("app").commit_interval(millis(20)).state_dir(dir)
+    KafkaStreams::builder("app")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .commit_interval(millis(20))
+        .state_dir(dir)
 }
 
 fn topology(time: EventTime, pipeline: impl FnOnce(Stream) -> Stream) -> Topology {

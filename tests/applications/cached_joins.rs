@@ -15,6 +15,7 @@ const KEYS: i64 = 200;
 /// Returns an application with record caches that commits only when `until_caught_up` requests it.
 fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
     KafkaStreams::builder("joins")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .state_dir(dir)
         .commit_interval(minutes(10))
 }

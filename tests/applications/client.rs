@@ -103,6 +103,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let folder = tempfile::tempdir().unwrap();
     // No periodic commit falls within the test, so `until_caught_up` returns only if it requests one.
     let app = KafkaStreams::builder("word-count")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .commit_interval(hours(1))
         .state_dir(folder.path());
     let gate = Arc::default();
@@ -152,7 +153,9 @@ async fn catching_up_waits_until_results_are_readable() {
     grouped.to("counts");
     grouped.to_dynamic(|_: &String, _: &String| "of-b".to_owned());
     let folder = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("late").state_dir(folder.path());
+    let app = KafkaStreams::builder("late")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(folder.path());
     let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let app = caught_up_app(app, &cluster, builder.build().unwrap()).await;
     for topic in ["late-spread-repartition", "counts", "of-b"] {
@@ -178,7 +181,9 @@ async fn catching_up_ignores_records_before_a_latest_reset() {
         .stream(Consumed::<String, String>::topic("lines").offset_reset(OffsetReset::Latest))
         .to("counts");
     let folder = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("copy").state_dir(folder.path());
+    let app = KafkaStreams::builder("copy")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(folder.path());
     let app = caught_up_app(app, &cluster, builder.build().unwrap()).await;
     cluster
         .write("lines", StringSerde, StringSerde, [("poem", "new")])
@@ -213,7 +218,7 @@ fn simulator_accepts_old_timestamps() {
 #[test]
 fn failed_simulation_has_a_readable_message() {
     let lines = (0..200).map(|n| ("poem".to_owned(), format!("word {n}")));
-    let config = StreamsConfig::new("word-count");
+    let config = StreamsConfig::new("word-count").processing_guarantee(ProcessingGuarantee::AtLeastOnce);
     let failure = Simulator::new(config, cached_word_count())
         .topic("lines", 2)
         .topic("counts", 2)

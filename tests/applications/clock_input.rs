@@ -68,13 +68,16 @@ fn the_record_of_a_slow_producer_is_late_and_the_warning_gives_its_delay() {
     // The last record is written long after the first.
     let fast = (0..50).map(|_| (key("fast", 0), 1, 20 * MINUTE));
     let records = fast.chain([(key("slow", 1), 7_i64, 10 * MINUTE)]);
-    let simulator = Simulator::new(StreamsConfig::new("app"), builder.build().unwrap())
-        .topic("slow-in", 3)
-        .topic("out", 1)
-        .topic("late", 1)
-        .timed_records("slow-in", StringSerde, I64Serde, records)
-        .faults(Faults::none())
-        .lasting(seconds(30));
+    let simulator = Simulator::new(
+        StreamsConfig::new("app").processing_guarantee(ProcessingGuarantee::AtLeastOnce),
+        builder.build().unwrap(),
+    )
+    .topic("slow-in", 3)
+    .topic("out", 1)
+    .topic("late", 1)
+    .timed_records("slow-in", StringSerde, I64Serde, records)
+    .faults(Faults::none())
+    .lasting(seconds(30));
     let lines = capture_warnings(|| {
         let late = simulator.run(1).unwrap().read("late", StringSerde, I64Serde).unwrap();
         assert_eq!(late, [(key("slow", 1), 7)]);

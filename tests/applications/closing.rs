@@ -17,7 +17,9 @@ use millstream::{
 };
 
 fn app(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("copies").state_dir(dir.path())
+    KafkaStreams::builder("copies")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir.path())
 }
 
 /// Returns a topology that copies the topic `lines` to `counts`, and calls `on_line` for every line.

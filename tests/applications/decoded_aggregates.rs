@@ -97,6 +97,7 @@ fn cluster(input: &[(i64, i64, i64)]) -> MemoryCluster {
 
 fn config(dir: &tempfile::TempDir) -> StreamsConfig {
     StreamsConfig::new("lists")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .state_dir(dir.path())
         .commit_interval(minutes(10))
 }

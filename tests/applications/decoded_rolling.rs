@@ -126,7 +126,9 @@ async fn a_head_is_logged_at_a_commit_or_an_eviction() {
             "in",
             (0..20).map(|n| (["a", "b"][n as usize % 2].repeat(key_length), n, n)),
         );
-        let config = with_least_memory(StreamsConfig::new("shop")).state_dir(shop.dir.path());
+        let config =
+            with_least_memory(StreamsConfig::new("shop").processing_guarantee(ProcessingGuarantee::AtLeastOnce))
+                .state_dir(shop.dir.path());
         let app = KafkaStreams::with_config(config.commit_interval(hours(1)));
         let app = start_app(app, &shop.cluster, features(false)).await;
         until("the input is processed", || app.metrics().records_processed == 20).await;

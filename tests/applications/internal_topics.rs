@@ -85,7 +85,9 @@ async fn a_task_may_have_any_number_of_stores() {
     let mut lines = Lines::new(&cluster);
     // The second run must read from the offset metadata which changelogs have records.
     for round in 1..=2 {
-        let app = KafkaStreams::builder("stores").commit_interval(Duration::from_millis(20));
+        let app = KafkaStreams::builder("stores")
+            .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
+            .commit_interval(Duration::from_millis(20));
         let app = app.record_cache_bytes(0).state_dir(dir.path());
         let app = start_app(app, &cluster, topology()).await;
         lines.send_all(&["word"; PARTITIONS as usize]);

@@ -22,7 +22,9 @@ fn cluster(partitions: i32, keys: usize, updates: usize) -> MemoryCluster {
 }
 
 fn app(dir: &TempDir) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("shop").state_dir(dir.path())
+    KafkaStreams::builder("shop")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir.path())
 }
 
 fn exactly_once_builder(dir: &TempDir) -> KafkaStreamsBuilder {

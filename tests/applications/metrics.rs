@@ -44,6 +44,7 @@ async fn lag_counts_unprocessed_records() {
         .to("out");
     let dir = tempfile::tempdir().unwrap();
     let starting = KafkaStreams::builder("lag")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .max_task_idle(Duration::from_secs(3600))
         .commit_interval(Duration::from_millis(30))
         .state_dir(dir.path());
@@ -164,6 +165,7 @@ async fn dropped_records_have_a_reason() {
         .to("out");
     let dir = tempfile::tempdir().unwrap();
     let starting = KafkaStreams::builder("dropped")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .handlers(skip_failed())
         .state_dir(dir.path());
     let app = start_app(starting, &cluster, builder.build().unwrap()).await;

@@ -35,6 +35,7 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
     builder.stream::<String, String>("parcels").to("labels");
     let dir = tempfile::tempdir().unwrap();
     let starting = KafkaStreams::builder("labels")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(50))
         .metadata_max_age(Duration::from_millis(200))
         .state_dir(dir.path());
@@ -68,6 +69,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
         .to("priced");
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("shop")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(50))
         .metadata_max_age(Duration::from_millis(200))
         .state_dir(dir.path());
@@ -92,6 +94,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
     let dir = tempfile::tempdir().unwrap();
     let clicks_app = || {
         KafkaStreams::builder("clicks")
+            .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
             .commit_interval(Duration::from_millis(50))
             .record_cache_bytes(0)
             .state_dir(dir.path())

@@ -63,6 +63,7 @@ async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
     let recent = Consumed::topic("clicks").offset_reset(OffsetReset::by_duration(hours(1)));
     builder.stream::<Option<String>, String>(recent).to("out");
     let app = KafkaStreams::builder("recent")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(30))
         .state_dir(dir);
     running_app(app, cluster, builder.build().unwrap()).await
@@ -176,6 +177,7 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
     builder.stream::<Option<String>, String>("clicks").to("out");
     let has_failed = Arc::new(AtomicBool::new(false));
     let app = KafkaStreams::builder("all")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .state_dir(dir.path())
         .start_on(
             SpuriousErrorCluster(cluster.clone(), has_failed.clone()),

@@ -49,6 +49,7 @@ async fn look_up(
     rows: &[(&str, Option<&str>)],
 ) -> String {
     let starting = KafkaStreams::builder("calls")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(50))
         .state_dir(dir);
     let app = start_app(starting, cluster, topology).await;

@@ -35,7 +35,9 @@ impl Shop {
 
     /// Returns a builder with the default settings, which include at-least-once.
     pub(crate) fn app(&self) -> KafkaStreamsBuilder {
-        KafkaStreams::builder("shop").state_dir(self.dir.path())
+        KafkaStreams::builder("shop")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .state_dir(self.dir.path())
     }
 
     /// Starts, processes all input, and closes.

@@ -67,6 +67,7 @@ async fn until_caught_up_does_not_interrupt_a_backlog_with_commits() {
     let cluster = cluster(1, 400);
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_secs(3_600))
         .state_dir(dir.path());
     let app = start_app(app, &cluster, slow_topology(Duration::from_millis(5))).await;
@@ -82,7 +83,9 @@ async fn until_caught_up_does_not_interrupt_a_backlog_with_commits() {
 async fn close_finishes_the_current_record_and_commits() {
     let cluster = cluster(1, 1_000);
     let dir = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("slow").state_dir(dir.path());
+    let app = KafkaStreams::builder("slow")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir.path());
     let app = start_app(app, &cluster, slow_topology(Duration::from_millis(20))).await;
     until("records are processed", || app.metrics().records_processed >= 30).await;
     close(app).await;
@@ -102,6 +105,7 @@ async fn slow_tasks_of_one_thread_do_not_starve_each_other() {
     let cluster = cluster(3, 1_000);
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(100))
         .state_dir(dir.path());
     let app = start_app(app, &cluster, slow_topology(Duration::from_millis(10))).await;

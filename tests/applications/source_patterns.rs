@@ -40,6 +40,7 @@ async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
     let dir = tempfile::tempdir().unwrap();
     let app = || {
         KafkaStreams::builder("logs")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
             .group_protocol(GroupProtocol::Classic)
             .commit_interval(Duration::from_millis(30))
             .metadata_max_age(Duration::from_millis(50))
@@ -65,7 +66,9 @@ async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
 async fn streams_group_rejects_patterns_with_advice() {
     let cluster = MemoryCluster::new();
     let dir = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("logs").state_dir(dir.path());
+    let app = KafkaStreams::builder("logs")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir.path());
     let rejected = app.start_on(cluster, pattern_topology()).await.err().unwrap();
     assert_eq!(rejected.kind(), ErrorKind::Topology);
     assert!(rejected.message().contains("GroupProtocol::Classic"), "{rejected}");

@@ -12,7 +12,9 @@ use millstream::{
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("word-count").state_dir(dir)
+    KafkaStreams::builder("word-count")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir)
 }
 
 fn assert_error_mentions(error: &Error, kind: ErrorKind, parts: &[&str]) {

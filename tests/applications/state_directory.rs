@@ -24,7 +24,9 @@ fn cluster_with_words() -> MemoryCluster {
 }
 
 async fn start_stateless(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Error> {
-    let app = KafkaStreams::builder("shouting").state_dir(dir);
+    let app = KafkaStreams::builder("shouting")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir);
     let app = app.start_on(cluster.clone(), stateless_topology()).await?;
     app.until_running(TIMEOUT).await?;
     Ok(app)
@@ -62,6 +64,7 @@ fn visits(dir: &Path) -> (KafkaStreamsBuilder, Topology) {
         .to_stream()
         .to("counts");
     let app = KafkaStreams::builder("visits")
+        .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
         .commit_interval(Duration::from_millis(50))
         .record_cache_bytes(0)
         .state_cleanup_delay(Duration::from_secs(1))

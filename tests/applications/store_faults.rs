@@ -27,7 +27,10 @@ fn lenient(dir: &TempDir) -> KafkaStreamsBuilder {
         dead_letter_topic: Some("dead".into()),
         ..Handlers::default()
     };
-    KafkaStreams::builder("shop").state_dir(dir.path()).handlers(handlers)
+    KafkaStreams::builder("shop")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir.path())
+        .handlers(handlers)
 }
 
 /// Processes all input and closes. Returns the number of aborts.

@@ -108,7 +108,9 @@ async fn finish_closes_the_windows_of_an_earlier_version() {
         write(&cluster, "in", [("ann", 100_000)]);
         run_app(app(&dir), &cluster, topology.clone()).await;
         remove_committed_clocks(&cluster);
-        let starting = KafkaStreams::builder("shop").state_dir(dir.path());
+        let starting = KafkaStreams::builder("shop")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .state_dir(dir.path());
         let app = start_app(starting, &cluster, topology).await;
         app.finish(TIMEOUT).await.unwrap();
         assert_eq!(values(&cluster, ""), [1]);

@@ -182,7 +182,13 @@ fn assert_repeated_weights_leave_the_horizon(seeds: std::ops::Range<u64>) {
         restarts: true,
         ..Faults::none()
     };
-    let simulator = Simulator::new(StreamsConfig::new("shop").commit_interval(millis(100)), lists).faults(crashes);
+    let simulator = Simulator::new(
+        StreamsConfig::new("shop")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .commit_interval(millis(100)),
+        lists,
+    )
+    .faults(crashes);
     let simulator = simulator
         .topic("in", 1)
         .topic("out", 1)

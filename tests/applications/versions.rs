@@ -324,6 +324,7 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
     let topology = support::word_count_failing(1);
     let app = || {
         KafkaStreams::builder("word-count")
+            .processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce)
             .commit_interval(TIMEOUT)
             .record_cache_bytes(0)
             .state_dir(dir.path())

@@ -61,7 +61,10 @@ async fn start_on_many_partitions_logs_few_lines() {
         ..MemoryClusterConfig::default()
     };
     let app = start(
-        KafkaStreams::builder("quiet").state_dir(dir.path()).stream_threads(4),
+        KafkaStreams::builder("quiet")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .state_dir(dir.path())
+            .stream_threads(4),
         MemoryCluster::with(config, Arc::new(SystemClock::new())),
     )
     .await;
@@ -93,7 +96,13 @@ async fn exit_while_databases_open_keeps_its_status() {
     }
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("exit");
     std::fs::remove_dir_all(&dir).ok();
-    let _app = start(KafkaStreams::builder("exit").state_dir(&dir), MemoryCluster::new()).await;
+    let _app = start(
+        KafkaStreams::builder("exit")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .state_dir(&dir),
+        MemoryCluster::new(),
+    )
+    .await;
     // RocksDB writes this file in the middle of an open.
     let is_opening = || {
         let mut tasks = std::fs::read_dir(dir.join("exit")).unwrap();
@@ -115,6 +124,7 @@ async fn store_with_many_deletions_reports_its_rows() {
     cluster.create_topics(&["in"], 1).unwrap();
     let _ = builder.table::<String, i64>("in").filter_with(|_, _| true, "rows");
     let app = KafkaStreams::builder("rows")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .state_dir(dir.path())
         .record_cache_bytes(0);
     let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();

@@ -77,6 +77,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let state = tempfile::tempdir()?;
     // The long commit interval prevents periodic commits, whose number would depend on the speed of the machine.
     let app = KafkaStreams::builder("ordering")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .state_dir(state.path())
         .commit_interval(hours(1));
     let app = app.start_on(cluster.clone(), builder.build()?).await?;

@@ -47,6 +47,7 @@ async fn describe_lists_members_of_classic_group() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, &["a b"]);
     let app = KafkaStreams::builder(APP)
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .group_protocol(GroupProtocol::Classic)
         .state_dir(dir.path())
         .start_on(cluster.clone(), support::topology())
@@ -100,7 +101,9 @@ async fn list_shows_applications_but_no_plain_consumers() {
     count(&cluster, dir.path()).await;
     let builder = StreamsBuilder::new();
     builder.stream::<Option<String>, String>("lines").for_each(|_, _| ());
-    let stateless = KafkaStreams::builder("stateless").state_dir(dir.path());
+    let stateless = KafkaStreams::builder("stateless")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .state_dir(dir.path());
     let stateless = stateless.group_protocol(GroupProtocol::Classic);
     let app = stateless
         .start_on(cluster.clone(), builder.build().unwrap())

@@ -100,6 +100,7 @@ async fn start(kafka: &Kafka, attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaS
     let input = topology.stream::<Option<Vec<u8>>, Vec<u8>>(INPUT);
     input.filter(|_, _| false).to(OUTPUT);
     let builder = KafkaStreams::builder("benchmark")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .bootstrap_servers(kafka.servers.bootstrap())
         .state_dir(kafka.dir.path())
         .read_committed(true);

@@ -92,6 +92,7 @@ impl Run {
         topology.stream::<Option<Vec<u8>>, Vec<u8>>(INPUT).for_each(|_, _| {});
         let builder = attach(
             KafkaStreams::builder("app")
+                .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
                 .state_dir(dir.path())
                 .commit_interval(millis(50)),
         );

@@ -71,6 +71,7 @@ impl Application {
 
     pub(crate) fn builder(&self) -> KafkaStreamsBuilder {
         KafkaStreams::builder("app")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
             .state_dir(self.dir.path())
             .commit_interval(millis(20))
     }

@@ -92,6 +92,8 @@ impl StreamsBuilder {
     ///
     /// # At-least-once
     ///
+    /// This section applies only with `processing_guarantee(ProcessingGuarantee::AtLeastOnce)`.
+    ///
     /// A store that is ahead of its output would lose results: after a crash, `deduplicate` would drop a record that it
     /// had never delivered. A changelog is therefore written only after the output and the changes of all downstream
     /// stores are acknowledged: during a commit, or earlier if the thread is idle and no result waits downstream. Until

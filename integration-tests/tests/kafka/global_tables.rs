@@ -39,6 +39,7 @@ impl TestEnv<'_> {
             .access
             .application(self.id)
             .processing_guarantee(self.guarantee)
+            .read_committed(false)
             .commit_interval(Duration::from_millis(100))
             .stream_threads(2)
             .state_dir(dir)

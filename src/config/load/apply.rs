@@ -91,7 +91,9 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
             (setting.apply)(config, &raw_value).ok_or_else(|| format!("expected {}", setting.expected))?;
             // Check the value alone, on a default configuration. Rules that involve several settings must wait for
             // `validate`, because a later file or variable may still change the other settings.
+            // At-least-once has the fewer such rules.
             let mut default_config = StreamsConfig::new("application");
+            default_config.guarantee = Some(crate::ProcessingGuarantee::AtLeastOnce);
             (setting.apply)(&mut default_config, &raw_value);
             let canonical_name = setting.names.first().copied().unwrap_or(name);
             config.origins.insert(canonical_name, entry.location.clone());
@@ -141,16 +143,12 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
 
 fn isolation_level(config: &mut StreamsConfig, text: &str) -> Outcome {
     let is_committed = text.eq_ignore_ascii_case("read_committed");
-    config.read_committed = Some(is_committed);
-    if config.exactly_once() {
-        Ok(Some(
-            "is not needed; exactly-once always reads committed records only".into(),
-        ))
-    } else if is_committed || text.eq_ignore_ascii_case("read_uncommitted") {
-        Ok(None)
-    } else {
-        Err("expected read_committed or read_uncommitted".into())
+    if !is_committed && !text.eq_ignore_ascii_case("read_uncommitted") {
+        return Err("expected read_committed or read_uncommitted".into());
     }
+    config.read_committed = Some(is_committed);
+    let note = "is not needed; exactly-once always reads committed records only";
+    Ok(config.exactly_once().then(|| note.into()))
 }
 
 fn no_effect_warning(instead: &str) -> String {

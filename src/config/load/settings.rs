@@ -55,8 +55,8 @@ settings! { |c, v|
         /// Brokers, as `host:port,host:port`.
         bootstrap_servers ["bootstrap.servers", "metadata.broker.list"] = "required by `start`", "host:port,host:port"
             => c.bootstrap_servers = v.list().join(",");
-        /// With `exact()`, the default and only value is `exactly_once_v2`; see [guarantees](guarantees.md).
-        processing_guarantee ["processing.guarantee"] = "`at_least_once`", "at_least_once or exactly_once_v2"
+        /// Or `at_least_once`, which `exact()` rejects; see [guarantees](guarantees.md).
+        processing_guarantee ["processing.guarantee"] = "`exactly_once_v2`", "at_least_once or exactly_once_v2"
             => c.guarantee = Some(v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
             ("exactly_once", ProcessingGuarantee::ExactlyOnce), ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
             ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce)])?);
@@ -73,15 +73,15 @@ settings! { |c, v|
             => c.replication_factor = Some(v.number()?).filter(|n: &i16| *n != -1);
     }
     "Processing and memory" {
-        /// Under exactly-once the default is 100 ms, and it must be below `transaction_timeout`.
-        commit_interval ["commit.interval.ms"] = "`30s`", DURATION => c.commit_interval = Some(v.duration()?);
+        /// Under exactly-once it must be below `transaction_timeout`. Under at-least-once the default is 30 s.
+        commit_interval ["commit.interval.ms"] = "`100ms`", DURATION => c.commit_interval = Some(v.duration()?);
         /// Also commits as soon as input runs out, for [low latency](performance.md#latency).
         commit_when_idle [] = "`false`", YES_OR_NO => c.commit_when_idle = v.yes_or_no()?;
         /// The broker aborts a transaction that stays open longer. Under both guarantees it also [bounds cache
         /// flushes](operations.md#slow-functions).
         transaction_timeout ["transaction.timeout.ms"] = "`10s`", DURATION => c.transaction_timeout = v.duration()?;
-        /// Skips aborted input under at-least-once too. `isolation.level` and `consumer.isolation.level` also set it.
-        read_committed [] = "`false`", YES_OR_NO => c.read_committed = Some(v.yes_or_no()?);
+        /// Skips aborted input. Only at-least-once can do without. `isolation.level` and `consumer.isolation.level` also set it.
+        read_committed [] = "`true`", YES_OR_NO => c.read_committed = Some(v.yes_or_no()?);
         /// Wait for an empty input partition. 0 waits only for records already on the broker; -1 (`None`) never waits.
         max_task_idle ["max.task.idle.ms"] = "`0ms`",
             "a duration like 100ms or 5 s, or -1 to never wait; under max.task.idle.ms also a plain number of \

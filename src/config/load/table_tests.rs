@@ -71,7 +71,7 @@ fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment()
                 assert!(!Arc::ptr_eq(&before.handlers, &after.handlers), "{name}");
                 continue;
             }
-            let mut values = "7 7s 7h 7MiB 7GiB true h:1 exactly_once classic never native"
+            let mut values = "7 7s 7h 7MiB 7GiB true false h:1 at_least_once classic never native"
                 .split(' ')
                 .map(read);
             assert!(values.any(|read| read.is_some() && read != unset), "{name}");
@@ -155,7 +155,7 @@ fn every_setter_with_a_plain_value_is_in_the_table() {
 }
 
 #[test]
-fn the_isolation_level_can_be_raised_under_at_least_once() {
+fn the_isolation_level_can_be_lowered_only_under_at_least_once() {
     use crate::cluster::Isolation::{ReadCommitted, ReadUncommitted};
     for (value, expected) in [
         ("read_committed", Some(ReadCommitted)),
@@ -167,7 +167,19 @@ fn the_isolation_level_can_be_raised_under_at_least_once() {
             format!("consumer.isolation.level={value}\nisolation.level={value}"),
         );
         for config in [file, from_variables("A_", &[("A_ISOLATION_LEVEL", value)])] {
-            assert_eq!(config.ok().map(|config| config.isolation()), expected);
+            let config = config.ok();
+            assert!(config.iter().all(|config| config.isolation() == ReadCommitted));
+            let config = config.map(|config| config.processing_guarantee(crate::ProcessingGuarantee::AtLeastOnce));
+            assert_eq!(config.map(|config| config.isolation()), expected);
         }
     }
+}
+
+#[test]
+fn a_file_with_at_least_once_reads_committed_input_and_may_commit_rarely() {
+    let text =
+        "commit.interval.ms=60000\nprocessing.guarantee=at_least_once\napplication.id=app\nbootstrap.servers=host:1";
+    let config = from("a.properties", text).unwrap();
+    config.validate().unwrap();
+    assert_eq!(config.isolation(), crate::cluster::Isolation::ReadCommitted);
 }

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod duplicates;
+mod guarantees;
 mod lateness;
 
 use std::time::Duration;

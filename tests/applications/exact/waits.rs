@@ -218,7 +218,10 @@ async fn cached_updates_wait_for_a_commit() {
         .count()
         .to_stream()
         .to("out");
-    let run = Run::start("cache", builder, |app| app).await;
+    let run = Run::start("cache", builder, |app| {
+        app.processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+    })
+    .await;
     run.write("in", 1_000);
     run.expect(COMMIT, &["record cache of KSTREAM-AGGREGATE", "commit_interval (30s)"])
         .await;

@@ -227,8 +227,10 @@ async fn invalid_warm_start_settings_fail_the_start() {
     let app = || env.app("a").history("payments", rows(Vec::new()));
     env.assert_fails(app(), counting(None), kind, "no source of it has a cut-over")
         .await;
-    let uncommitted = app().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
-    env.assert_fails(uncommitted, counting(cut_over), kind, "read_committed(true)")
+    let uncommitted = app()
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .read_committed(false);
+    env.assert_fails(uncommitted, counting(cut_over), kind, "read_committed(false)")
         .await;
     let (old, new) = (env.payments(-9..-8), env.payments(-5..-4));
     let unsorted = env.app("a").history("payments", rows([new, old].concat()));

@@ -20,7 +20,9 @@ async fn a_source_table_is_restored_with_the_aborted_records_that_it_has_process
         input.left_join(&rates, |_, rate| rate.copied().unwrap_or(0)).to("out");
         env.write("in", [("ann", 1, now_ms())]);
         let app = env.app().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
-        env.run_as(app.state_dir(dir), builder.build().unwrap()).await.unwrap();
+        env.run_as(app.read_committed(false).state_dir(dir), builder.build().unwrap())
+            .await
+            .unwrap();
     }
     assert!(!env.cluster.topics().contains(&"shop-rates-changelog".to_owned()));
     assert_eq!(env.values("out", "ann"), [7, 7]);

@@ -89,6 +89,7 @@ async fn page_shows_operators_tasks_and_lookup_results() {
     let port = free_ports(1).unwrap()[0];
     let folder = tempfile::tempdir().unwrap();
     let builder = KafkaStreams::builder("shop")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .application_server("127.0.0.1", port)
         .state_dir(folder.path());
     let app = builder.start_on(cluster, topology()).await.unwrap();

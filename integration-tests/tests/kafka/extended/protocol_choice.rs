@@ -17,7 +17,11 @@ async fn run(server: &KafkaServer, id: &str, first: Option<GroupProtocol>, expec
             .stream::<String, String>("in")
             .group_by_key()
             .count_with("counts");
-        let app = server.access().application(id).state_dir(dirs[index].path());
+        let app = server
+            .access()
+            .application(id)
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .state_dir(dirs[index].path());
         let app = protocol.into_iter().fold(app, KafkaStreamsBuilder::group_protocol);
         app.start(builder.build().unwrap())
     };
@@ -115,7 +119,11 @@ fn a_standby_replica_reports_its_offsets_to_a_streams_group() {
     observer.create_topics(&["in", "out"], 1).unwrap();
     let (runtime, root) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let _apps = ["a", "b"].map(|dir| {
-        let app = server.access().application("offsets").state_dir(root.path().join(dir));
+        let app = server
+            .access()
+            .application("offsets")
+            .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+            .state_dir(root.path().join(dir));
         runtime
             .block_on(app.standby_replicas(1).start(count_by_key("in", "out")))
             .unwrap()

@@ -149,7 +149,10 @@ fn partition_count(cluster: &MemoryCluster, topic: &str) -> i32 {
 }
 
 pub(super) fn application(dir: &Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder(APP).commit_interval(millis(10)).state_dir(dir)
+    KafkaStreams::builder(APP)
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .commit_interval(millis(10))
+        .state_dir(dir)
 }
 
 /// A record: key, value, timestamp and headers.

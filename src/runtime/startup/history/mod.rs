@@ -54,8 +54,7 @@ impl WarmStart {
         let plan = topology.plan().history_plan();
         if plan.cut_over.is_some() && config.isolation() != Isolation::ReadCommitted {
             let message = "history is loaded in transactions, and the application would also read the aborted ones";
-            return Err(Error::new(ErrorKind::Configuration, message)
-                .advised("set read_committed(true), or processing_guarantee(ProcessingGuarantee::ExactlyOnce)"));
+            return Err(Error::new(ErrorKind::Configuration, message).advised("remove read_committed(false)"));
         }
         let loader = |topic: &Arc<str>| {
             let history = histories.remove(&**topic);

@@ -25,7 +25,9 @@ fn application(kafka: &Kafka, id: &str, input: &str, state: &Path) -> (KafkaStre
             .group_by_key()
             .count_with(Materialized::named("counts"));
     }
-    let app = KafkaStreams::builder(id).bootstrap_servers(kafka.proxy.bootstrap());
+    let app = KafkaStreams::builder(id)
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .bootstrap_servers(kafka.proxy.bootstrap());
     (app.state_dir(state).startup_timeout(TIMEOUT), builder.build().unwrap())
 }
 

@@ -138,6 +138,10 @@ impl Broker {
             .map_values(|count| count.unwrap().to_string())
             .to(&*output);
         let config = StreamsConfig::from_file(&settings).unwrap().application_id(&id);
+        let config = match text.contains("processing.guarantee") {
+            true => config,
+            false => config.processing_guarantee(millstream::ProcessingGuarantee::AtLeastOnce),
+        };
         let config = config
             .state_dir(self.dir.path())
             .commit_interval(millis(100))

@@ -64,6 +64,7 @@ fn start(runtime: &Runtime, server: &KafkaServer) -> Instance {
     let builder = server
         .access()
         .application("card-fraud")
+        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .application_server("127.0.0.1", address.port())
         .http_token(TOKEN)
         .commit_interval(seconds(1))
